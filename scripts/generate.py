@@ -14,7 +14,6 @@ from itertools import pairwise
 from pathlib import Path
 
 from headworks.cli import reference as commands
-from headworks.config.behaviour.table import EDITION_CHANGES
 from headworks.config.importers import page as import_keys
 from headworks.config.schema import describe
 from headworks.connector_api.declaration import Option
@@ -82,18 +81,11 @@ def kafka_requests_table() -> str:
     return table(("Request", "Versions"), [(api.name, f"{api.first}–{api.last}") for api in APIS.values()])
 
 
-def file_versions_table() -> str:
-    """The changes of behaviour that the `version` of a file selects."""
-    rows = [(change.area, str(change.edition), change.text, change.before) for change in EDITION_CHANGES]
-    return table(("Area", "Version", "From that version", "Earlier versions"), rows)
-
-
 TABLES: dict[str, Callable[[], str]] = {
     "endpoints": openapi.reference,
     "metrics": metrics.reference,
     "conditions": conditions_table,
     "delivery guarantees": guarantees_table,
-    "file versions": file_versions_table,
     "SQL differences": lambda: table(SQL_HEADER, differences()),
     "Kafka requests": kafka_requests_table,
     "unit events": partial(kinds_table, event_kinds.UNIT_EVENTS),

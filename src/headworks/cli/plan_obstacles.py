@@ -31,14 +31,10 @@ def obstacle_line(obstacle: Error) -> str:
     return f"this plan cannot be applied, because {reason_of(obstacle)}"
 
 
-def conclude(cli: CliContext, obstacle: Error | None, edition: int) -> None:
-    """After the plan is printed, exit with the status of its obstacle. Version 1 of a file only gets a warning."""
+def conclude(cli: CliContext, obstacle: Error | None) -> None:
+    """After the plan is printed, exit with the status of its obstacle."""
     if obstacle is None:
         return
-    if edition >= 2:
-        if not cli.is_person:
-            cli.message(obstacle_line(obstacle), "red")
-        raise click.exceptions.Exit(obstacle.exit_code)
     if not cli.is_person:
-        cli.message(f"warning: {reason_of(obstacle)}", "yellow")
-    cli.message(f"warning: with `version: 2`, this command would fail with status {obstacle.exit_code}", "yellow")
+        cli.message(obstacle_line(obstacle), "red")
+    raise click.exceptions.Exit(obstacle.exit_code)

@@ -75,16 +75,12 @@ def settings_in(entries: Sequence[Any]) -> list[SettingChange]:
 def setting_lines(settings: Sequence[SettingChange], display: Display) -> list[str]:
     """One line for each setting. Risks come last, where they cannot scroll out of view."""
     shown = [setting for setting in settings if display.wide or not setting.from_recipe]
-    lines = [f"  {setting}" for setting in shown if not (setting.risk or setting.warning or setting.effects)]
+    lines = [f"  {setting}" for setting in shown if not (setting.risk or setting.warning)]
     if omitted := len(settings) - len(shown):
         lines.append(f"  and {pluralize(omitted, 'setting')} of new units with `use:`; show them with `-o wide`")
     lines = ["", display.paint("SETTINGS", "dim"), *lines] if lines else []
-    if versions := [setting for setting in shown if setting.effects]:
-        lines += ["", display.paint("CHANGED BEHAVIOUR", "yellow")]
-        for setting in versions:
-            lines += [f"  {setting}", *(f"    {effect}" for effect in setting.effects or ())]
     if rewriting := [setting for setting in shown if setting.warning and not setting.risk]:
-        lines += ["", display.paint("FINISHED PERIODS CHANGE", "yellow")]
+        lines += ["", display.paint("RESULTS CHANGE", "yellow")]
         lines += [line for setting in rewriting for line in (f"  {setting}", f"    {setting.warning}")]
     for risk, label in RISK_LABELS.items():
         if risky := [f"! {setting} ({setting.warning})" for setting in shown if setting.risk == risk]:

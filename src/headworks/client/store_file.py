@@ -13,7 +13,7 @@ from headworks.home import Layout
 lazy from headworks.host.damage_list import change_key
 lazy from headworks.model.specs import UnitSpec
 lazy from headworks.store.sqlite import damaged_rows
-lazy from headworks.store.sqlite.tables import ENTRY, connect, has_checksums
+lazy from headworks.store.sqlite.tables import ENTRY, connect
 lazy from headworks.streams.log.journal_reader import JournalReader
 
 
@@ -40,8 +40,6 @@ def damaged_entries(home: Path) -> list[str]:
         return []
     try:
         with closing(connect(file, read_only=True)) as db:
-            if not has_checksums(db):  # an older system process is running
-                return []
             changes = [change_key(revision, keys) for revision, keys, _ in damaged_rows.damaged_history(db)]
             return [entry.key for entry in damaged_rows.damaged_entries(db)] + changes
     except Exception:  # as above; `store_damage` reports it
@@ -60,7 +58,7 @@ def saved_entries(home: Path, file: Path) -> dict[str, bytes]:
         with suppress(Exception):  # sqlite3 errors, as above
             db = connect(file, read_only=True)
             try:
-                is_intact = f"crc IS checksum({ENTRY})" if has_checksums(db) else "true"
+                is_intact = f"crc IS checksum({ENTRY})"
                 query = f"SELECT key, value FROM entry WHERE key >= '/user/' AND key < '/user0' AND {is_intact}"
                 for key, value in db.execute(f"{query} ORDER BY key {order}"):
                     entries[key] = value

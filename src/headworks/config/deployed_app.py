@@ -14,7 +14,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 import msgspec
 
@@ -58,6 +58,14 @@ _PLATFORM_FILE = "platform.yaml"
 _VERSION = re.compile(r"\$\{version(?::-|\})")
 
 
+class FileMigration(Protocol):
+    """Converts the files of a release that an earlier version has stored; see `migrations/app_files.py`."""
+
+    def convert_tree(self, tree: MappingNode) -> None: ...
+
+    def convert_spec(self, spec: PlatformSpec, directories: Mapping[str, str]) -> PlatformSpec: ...
+
+
 @dataclass(frozen=True)
 class PlatformContext:
     """The target of a deployment: the applied platform and its home. `has_nodes`: other nodes may also run the app."""
@@ -75,6 +83,7 @@ class PlatformContext:
     is_offline: bool = False  # the home is temporary, so neither secrets nor this machine are checked
     # The lists of its stages by name, if a registered release is loaded again.
     stored_lists: Callable[[], Mapping[str, StoredLists]] = dict
+    migration: FileMigration | None = None
 
 
 @dataclass(frozen=True)
@@ -163,6 +172,8 @@ def load_app(directory: Path, around: PlatformContext, checks: Checks) -> Loaded
     if name not in sources.apps:
         report.raise_errors()
     _check_sources(sources, name, report)
+    if around.migration is not None:
+        around.migration.convert_tree(sources.apps[name])
     if around.installation is not None:
         tree = installed(sources.apps[name], around.installation, set(around.platform.vars), report)
         name = around.installation.app
@@ -175,7 +186,9 @@ def load_app(directory: Path, around: PlatformContext, checks: Checks) -> Loaded
     units = {full: movable.unit(unit) for full, unit in spec.units.items()}
     topics = {path: movable.topic(topic) for path, topic in spec.topics.items() if path not in existing_topics}
     files = tuple(os.path.relpath(path, directory) for path in sources.files)
-    app_spec = PlatformSpec(around.platform.name, units, topics=topics, edition=loaded.settings.version)
+    app_spec = PlatformSpec(around.platform.name, units, topics=topics)
+    if around.migration is not None:
+        app_spec = around.migration.convert_spec(app_spec, movable.directories)
     return LoadedApp(
         app_spec,
         loaded.settings,
@@ -341,7 +354,8 @@ class _Movable:
     """Replaces release paths with variables, so that specs remain valid when the home is moved."""
 
     def __init__(self, directory: Path, home: str, app: str, shared: Sequence[str]) -> None:
-        variables = {str(directory): "${version_dir}", f"{apps_directory(home)}/{app}/data": "${data_dir}"}
+        self.directories = {"version_dir": str(directory), "data_dir": f"{apps_directory(home)}/{app}/data"}
+        variables = {path: f"${{{name}}}" for name, path in self.directories.items()}
         self._names = variables
         self._pattern = re.compile(f"({'|'.join(map(re.escape, variables))})(?![\\w.+-])")
         self._apps = f"{apps_directory(home)}/"

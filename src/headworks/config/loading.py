@@ -17,7 +17,6 @@ from functools import cached_property
 
 import msgspec
 
-from headworks.config.behaviour.editions import with_behaviours
 from headworks.config.building.alert_rules import RuleStage, stages_of_rules, stages_of_triggers, with_topic_devices
 from headworks.config.building.alerts import build_alerts
 from headworks.config.building.broker import build_broker
@@ -220,7 +219,6 @@ class Loading:
         self.platform = text_of(self.main.get("platform"))
         self.trees: dict[str, MappingNode] = {}
         self.calendars: dict[str, NamedCalendars] = {}  # calendars and blackouts, by app
-        self.editions: dict[str, int] = {}  # the `version` of each app
         self.constants: dict[str, str] = {}  # additional built-in variables
         self.binder = Binder({})
         self.expansions: dict[str, Expansion] = {}  # by the name of the unit with `use:`
@@ -295,7 +293,6 @@ class Loading:
         spec = msgspec.structs.replace(spec, apps_directory=self.apps_directory, broker=self.broker, pools=self.pools)
         spec = msgspec.structs.replace(spec, outbound=self.outbound, dashboards=self.dashboards, sql=self.sql)
         spec = with_topic_devices(msgspec.structs.replace(spec, shifts=self.shifts, reports=self.reports))
-        spec = with_behaviours(msgspec.structs.replace(spec, edition=self.editions[MAIN]))
         spec = msgspec.structs.replace(spec, digest=config_digest(spec))
         warnings = tuple(sorted(self.report.warnings))
         return Loaded(
@@ -350,11 +347,8 @@ class Loading:
                 rest.entries.pop(key, None)
         model: type[ConfigFile] = Platform if app.name == MAIN else Application
         settings, invalid = validate_section(model, rest, context)
-        self.editions[app.name] = edition = settings.version
         location = app.tree.location
-        declared = Declared(
-            app.name, "", "service", location, rest, Service.defaults(), invalid, "UTC", context, edition=edition
-        )
+        declared = Declared(app.name, "", "service", location, rest, Service.defaults(), invalid, "UTC", context)
         zone = time_zone(declared, settings.zone, "zone")
         inherited = self.calendars.get(MAIN, NamedCalendars())
         self.calendars[app.name] = build_calendars(declared, settings.calendars, settings.blackouts, inherited)
@@ -484,8 +478,8 @@ class Loading:
         if section == "stages":
             _note_literal_passwords(unit.only(["from", "to", "lookup"]), self.report)
         settings, invalid = validate_section(model, unit, context)
-        calendars, edition = self.calendars[app.name], self.editions[app.name]
-        declared = Declared(app.name, name, kind, location, unit, settings, invalid, zone, context, calendars, edition)
+        calendars = self.calendars[app.name]
+        declared = Declared(app.name, name, kind, location, unit, settings, invalid, zone, context, calendars)
         declared, unit_bindings = self.binder.bind(declared)
         self.units.setdefault(declared.full_name, (declared, self.binder.apply(self.built(declared), unit_bindings)))
         self.rule_stages += stages_of_triggers(declared)

@@ -27,7 +27,6 @@ import msgspec
 
 from headworks.config.differences.compare import (
     NOT_COMPARED,
-    TASK_RESTART,
     changed_settings,
     involves_secrets,
     renamed_units,
@@ -50,7 +49,6 @@ from headworks.model.specs import (
     EnvFile,
     FinishBy,
     PlatformSpec,
-    Restart,
     TopicSpec,
     UnitSpec,
 )
@@ -83,7 +81,7 @@ _PARTS = {  # nested spec field → configuration key
 }
 _DAILY = re.compile(r"(?:(\d+) )?(\d+) (\d+) \* \* \*")  # the cron expression of a time of day
 _TOPIC_KEYS = {"retention_s": "retention", "retention_bytes": "retention.size", "backoff_s": "backoff"}
-_STAGE_KEYS = {"source": "from", "targets": "to", "program": "command", "devices": "hosts", "edition": "version"}
+_STAGE_KEYS = {"source": "from", "targets": "to", "program": "command", "devices": "hosts"}
 _BYPASSED = ("sql", "program", "plugin", "window_s")  # the settings that `bypass: true` removes from a stage
 TEXT_MAX = 60  # characters of a value in a reason
 CONTEXT_CHARS = 20  # shown before the first difference of two long values
@@ -127,13 +125,12 @@ class Plan(msgspec.Struct, frozen=True):
     topics: tuple[TopicChange, ...] = ()
     store: tuple[str, str] | None = None
     pools: tuple[PoolChange, ...] = ()
-    is_equivalent: bool = False  # the digests differ only in a default that has no effect
     settings: tuple[SettingChange, ...] = ()
     renamed: dict[str, str] = {}  # former names; `changes` lists these units as created and removed
 
     @property
     def changed(self) -> bool:
-        return self.old_digest != self.new_digest and not self.is_equivalent
+        return self.old_digest != self.new_digest
 
     @property
     def restarted(self) -> set[str]:
@@ -144,10 +141,9 @@ class Plan(msgspec.Struct, frozen=True):
 def plan(old: PlatformSpec | None, new: PlatformSpec, redactor: Redactor | None = None) -> Plan:
     """Compare the applied configuration with a new one. `redactor` adds known secrets to those that are hidden."""
     redactor = redactor or Redactor(())
-    current = with_current_defaults(old, new) if old is not None else None
-    before = current.units if current is not None else {}
+    before = old.units if old is not None else {}
     changes = [_change(before.get(name), unit) for name, unit in new.units.items()]
-    settings = tuple(changed_settings(current, new, redactor))
+    settings = tuple(changed_settings(old, new, redactor))
     changes = _without_secrets(changes, before, new.units, settings, redactor)
     changes = _with_followers(changes, new)
     changes += [
@@ -155,7 +151,6 @@ def plan(old: PlatformSpec | None, new: PlatformSpec, redactor: Redactor | None 
         for name in before
         if name not in new.units
     ]
-    # Prefer the stored digest: a recomputed one may differ once a later version adds unit fields.
     digests = ((old.digest or config_digest(old)) if old is not None else "", config_digest(new))
     token = hashlib.blake2b("/".join(digests).encode(), digest_size=8).hexdigest()
     topics = tuple(_topics(old.topics if old is not None else {}, new.topics))
@@ -163,9 +158,8 @@ def plan(old: PlatformSpec | None, new: PlatformSpec, redactor: Redactor | None 
     shown = [masked("engines.store", address, redactor) for address in addresses]
     store = (shown[0], shown[-1]) if addresses[0] != addresses[-1] else None
     pools = tuple(_pools(old.pools if old is not None else {}, new.pools))
-    is_equivalent = current is not None and current is not old and config_digest(current) == digests[1]
     renamed = renamed_units(before, new.units)
-    return Plan(tuple(changes), token, *digests, topics, store, pools, is_equivalent, settings, renamed)
+    return Plan(tuple(changes), token, *digests, topics, store, pools, settings, renamed)
 
 
 def _without_secrets(
@@ -185,17 +179,6 @@ def _without_secrets(
         if setting.subject in reasons:
             reasons[setting.subject].append(str(setting).removeprefix(f"{section_of(new[setting.subject])}."))
     return [msgspec.structs.replace(change, why=tuple(reasons.get(change.unit, change.why))) for change in changes]
-
-
-def with_current_defaults(old: PlatformSpec, new: PlatformSpec) -> PlatformSpec:
-    """Replace the former default backoff in tasks that never retry, where the difference has no effect."""
-    updated = {
-        name: msgspec.structs.replace(unit, restart=TASK_RESTART)
-        for name, unit in old.units.items()
-        if unit.kind == "task" and not unit.retries and unit.restart == Restart("never")
-        if name in new.units and new.units[name].restart == TASK_RESTART
-    }
-    return msgspec.structs.replace(old, units=old.units | updated) if updated else old
 
 
 def _pools(old: Mapping[str, int], new: Mapping[str, int]) -> Iterator[PoolChange]:
@@ -277,8 +260,6 @@ def _topic_settings(topic: TopicSpec) -> dict[str, Any]:
 def _change(old: UnitSpec | None, new: UnitSpec) -> Change:
     if old is None:
         return Change(new.full_name, "create", (), ("newly declared",))
-    if old.stage and new.stage and old.stage.behaviours == new.stage.behaviours:  # the version has no effect on it
-        old = msgspec.structs.replace(old, stage=msgspec.structs.replace(old.stage, edition=new.stage.edition))
     ignored = NOT_COMPARED | ({"version"} if old.content and new.content else set())  # only the content counts
     fields = [
         name for name in new.__struct_fields__ if name not in ignored and getattr(old, name) != getattr(new, name)
@@ -345,7 +326,7 @@ def _explain_stage(old: StageSpec, new: StageSpec, omitted: tuple[str, ...]) -> 
         yield "other stages in its chain changed"
     for name in new.__struct_fields__:
         key, before, after = _STAGE_KEYS.get(name, name), getattr(old, name), getattr(new, name)
-        if before == after or name in ("wiring", "instances", "behaviours", "node_lists", *omitted):
+        if before == after or name in ("wiring", "instances", "node_lists", *omitted):
             continue
         if key in ("from", "to"):
             before, after = (

@@ -370,11 +370,10 @@ class _Expander:
             stage = with_rule_values(with_own_rows(stage, self._lookup), self._lookup)
         except VariableError as error:
             raise self._refusal(error) from None
-        in_address, in_sql = (embed_in_address, embed_in_sql) if stage.edition >= 2 else (None, None)
-        address = partial(self.confidential, is_address=True, embed=in_address)
+        address = partial(self.confidential, is_address=True, embed=embed_in_address)
         addresses = [address(text) for text in (stage.source, *stage.targets)]
         program = tuple(map(self.text, stage.program))
-        sql = stage.sql and (self.text(stage.sql, embed=in_sql) or " ")  # an empty file must not mean "no query"
+        sql = stage.sql and (self.text(stage.sql, embed=embed_in_sql) or " ")  # an empty file must not mean "no query"
         options = {name: self.confidential(text) for name, text in stage.options.items()}
         expanded = msgspec.structs.replace(
             stage, source=addresses[0], targets=tuple(addresses[1:]), sql=sql, program=program, options=options

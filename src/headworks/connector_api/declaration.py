@@ -14,7 +14,6 @@ from headworks.model.stage.specs import Address
 
 UNRESOLVED = "x"  # replaces each `${…}` while the configuration is validated
 COMMIT_INTERVAL_S = 1.0
-FIELDS_SINCE = "0.3.0"  # the release from which every source can have `fields`
 
 
 class Problem(NamedTuple):
@@ -51,7 +50,6 @@ class Option:
     check: OptionCheck
     meaning: str
     default: str = ""
-    since: str = ""  # the release that introduced it; older ones then refuse a home that uses it
 
     def __call__(self, value: str) -> Problem | None:
         return self.check(value)
@@ -71,7 +69,6 @@ class Scheme(NamedTuple):
     locate: str = ""  # `module:function` that returns the `Location` of a source that is not a topic
     lookup: str = ""  # `module:function` that returns a `LookupSource`; see `stage/transforms/lookup_sources.py`
     form: str = ""  # an address with placeholders, for `hw explain` and the reference
-    since: str = ""  # like `Option.since`
     is_local: bool = False  # `Address.place` is a path; backups, renames and remote operation treat it as data
     is_database: bool = False  # `Address.name` is a table with typed columns
     is_encrypted: bool = False  # a plan warns if such an address is replaced with an unencrypted one
@@ -110,7 +107,6 @@ class Connector(NamedTuple):
     check_listen: ListenCheck | None = None  # if the source serves the stage's `listen` sockets
     duplicate_hint: str = ""  # if targets that look different can count as the same
     writing_options: tuple[str, ...] = ()  # those of a target that affect how it is written, but not its identity
-    fields_since: str = FIELDS_SINCE  # earlier if the source had `fields` before the others
     # the fields of a record that the device view omits, given all of them and the record's quality
     hidden_fields: Callable[[Mapping[str, object], str], Collection[str]] = lambda _fields, _quality: ()
     variant: tuple[str, Connector] | None = None  # an option, and the connector for addresses that have it

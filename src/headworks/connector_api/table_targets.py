@@ -59,5 +59,5 @@ OPTIONS: dict[str, OptionCheck] = {
     "upsert": _check_upsert,
     "truncate": choice("truncate", "true", "false"),
     "from_table": any_text,
-    "retention": Option(check_retention, "Delete rows whose `time` is older than this", since="0.4.0"),
+    "retention": Option(check_retention, "Delete rows whose `time` is older than this"),
 }

@@ -63,7 +63,6 @@ class ParquetArchive:
         if not targets or TARGETS[targets[0].kind].problem(targets[0]):
             raise Refused(f"cannot read {name}: its target address is invalid", hint=f"hw why {name}")
         self.name, self._target, self._directory = name, targets[0], launch.directory
-        self.edition = stage.edition
         self.is_local = self._target.kind in LOCAL_ARCHIVE_KINDS
         _check_extra(self._target)
         self._origin = stage_origin(stage)

@@ -29,7 +29,6 @@ from typing import Any
 FILE, LOCK, SYSTEM_LOG = "versions.json", "lock", "runtime/system/log"
 VARIABLE = "HEADWORKS_PLATFORM_VERSION"  # passes the version number to the system process
 REHEARSAL = "HEADWORKS_REHEARSAL"  # set by `hw self-update` for a dry run on a copy of the state
-WITHOUT_NOTES = "without-notes"  # the value of REHEARSAL if the command shows the upgrade notes itself
 STARTS_MAX = 3
 START_COUNT_RESET_S = 600.0  # the start count is reset after this long
 LOCK_S_MAX = 5.0  # the lock holder may be suspended

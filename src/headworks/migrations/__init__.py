@@ -1,1 +1,13 @@
-"""Converts what earlier releases stored in a home. No other code knows their formats."""
+"""Converts what earlier releases stored in a home. No other code knows their formats.
+
+The system process runs these when it opens a home, which includes a restored one. Each is safe to repeat.
+
+    home_files.py      the files beside the store
+    store_tables.py    the store's tables, from formats 1 and 2
+    state.py           the state in the store, to format 9
+    specs.py           its specs, and queries.py their SQL
+    app_files.py       the files of a stored release, in memory, when it is loaded again
+    notes.py           what an update changes for a platform
+
+Archives, topics and positions in other databases are never rewritten, so their readers accept every released format.
+"""

@@ -2,7 +2,7 @@
 
 from typing import Literal
 
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import Struct
 
 Risk = Literal["data", "protection"]
 # accepted: carried out in the background. started: `hw` does not see the result. interrupted: the result is unknown.
@@ -10,23 +10,12 @@ Outcome = Literal["done", "accepted", "started", "refused", "failed", "interrupt
 SUCCESSES = ("done", "accepted", "started")
 
 
-class Effect(Struct, frozen=True):
-    """A behaviour that changes with a file's `version`. `units` may include topics, and is empty for the platform."""
-
-    area: str
-    text: str
-    units: list[str]
-
-    def __str__(self) -> str:
-        return f"{', '.join(self.units)}: {self.text}" if self.units else self.text
-
-
 class SettingChange(Struct, frozen=True):
     """One changed setting of a unit, topic or volume (`subject`), or of the platform.
 
     The values are redacted, so they may be equal; null means unset. `risk` marks a change that endangers data or
-    removes protection, and `warning` explains it. A `warning` without a risk concerns finished periods of a report.
-    `from_recipe` marks the details of a new unit with `use:`. Only the `version` of a file has `effects`.
+    removes protection, and `warning` explains it. A `warning` without a risk concerns results that change.
+    `from_recipe` marks the details of a new unit with `use:`.
     """
 
     key: str
@@ -36,7 +25,6 @@ class SettingChange(Struct, frozen=True):
     risk: Risk | None = None
     warning: str = ""
     from_recipe: bool = False
-    effects: list[Effect] | UnsetType = UNSET
 
     @property
     def is_release_content(self) -> bool:

@@ -26,61 +26,26 @@ import msgspec
 
 from headworks.model.alarms.alerts import Alert
 from headworks.model.alarms.controls import AlertControls
-from headworks.model.history.dashboards import DashboardSpec
-from headworks.model.history.reports import ReportSpec, ShiftSpec
 from headworks.model.keys import ALERT_CONTROLS_KEY, ALERTS_KEY, PLATFORM_KEY, request_in, split_app_key
 from headworks.model.releases.releases import Deployment, Release
 from headworks.model.specs import (
-    AlertSettings,
-    BrokerSpec,
-    ConsoleSpec,
-    HealthSettings,
-    OutboundSettings,
     PlatformSpec,
-    SqlSpec,
-    TopicSpec,
     UnitSpec,
 )
 from headworks.model.state import Instance, PreviousSpec, Request, State, TriggerState
 
 
-class AppliedConfig(msgspec.Struct, frozen=True):
-    """The applied configuration without its units."""
-
-    platform_start: int = 0
-    name: str | None = None  # None: nothing was applied yet
-    digest: str = ""
-    root: str = ""
-    engines: dict[str, str] = {}
-    vars: dict[str, str] = {}
-    topics: dict[str, TopicSpec] = {}
-    shared_topics: tuple[str, ...] = ("*",)
-    console: ConsoleSpec | None = None
-    health: HealthSettings = HealthSettings()
-    alerts: AlertSettings = AlertSettings()
-    disk_limit_bytes: int | None = None
-    apps_directory: str = ""
-    broker: BrokerSpec | None = None
-    pools: dict[str, int] = {}
-    outbound: OutboundSettings = OutboundSettings()
-    dashboards: tuple[DashboardSpec, ...] = ()
-    zone: str = "UTC"
-    edition: int = 1
-    shifts: tuple[ShiftSpec, ...] = ()
-    reports: tuple[ReportSpec, ...] = ()
-    sql: SqlSpec | None = None
-
-
-def _platform_settings(source: AppliedConfig | PlatformSpec) -> dict[str, Any]:
-    """The fields that the two structs share."""
-    return {name: getattr(source, name) for name in AppliedConfig.__struct_fields__ if name != "platform_start"}
+def _encode_head(state: State) -> bytes:
+    """The fields of `PlatformSpec` other than the units, if a configuration was applied, and the platform start."""
+    settings = {} if state.spec is None else msgspec.structs.asdict(state.spec)
+    settings.pop("units", None)
+    return msgspec.json.encode({"platform_start": state.platform_start, **settings})
 
 
 def encode_entry(state: State, key: str) -> bytes | None:
     """Encode the value for `key`. None means that the entry must be deleted."""
     if key == PLATFORM_KEY:
-        settings = {} if state.spec is None else _platform_settings(state.spec)
-        return msgspec.json.encode(AppliedConfig(state.platform_start, **settings))
+        return _encode_head(state)
     if key == ALERTS_KEY:
         return msgspec.json.encode(state.alerts) if state.alerts else None
     if key == ALERT_CONTROLS_KEY:
@@ -108,11 +73,11 @@ def encode_entry(state: State, key: str) -> bytes | None:
 def decode_state(entries: Iterable[tuple[str, bytes]]) -> State:
     """Rebuild the state from store entries. Unknown keys are ignored."""
     state = State()
-    head = AppliedConfig()
+    head: dict[str, Any] = {}
     units: dict[str, UnitSpec] = {}
     for key, value in entries:
         if key == PLATFORM_KEY:
-            head = msgspec.json.decode(value, type=AppliedConfig)
+            head = msgspec.json.decode(value, type=dict[str, Any])
         elif key == ALERTS_KEY:
             state.alerts = msgspec.json.decode(value, type=dict[str, Alert])
         elif key == ALERT_CONTROLS_KEY:
@@ -122,13 +87,10 @@ def decode_state(entries: Iterable[tuple[str, bytes]]) -> State:
             state.requests[request.id] = request
         else:
             _read_entry(state, units, split_app_key(key), value)
-    state.platform_start = head.platform_start
-    if (
-        head.name is not None or units
-    ):  # units without a head: it was damaged, and `system/startup/store_repair.py` replaces it
-        settings = _platform_settings(head)
-        settings["name"] = head.name or ""
-        state.spec = PlatformSpec(units=units, **settings)
+    state.platform_start = msgspec.convert(head.get("platform_start", 0), int)
+    if head.get("name") is not None or units:  # `system/startup/store_repair.py` replaces a damaged head
+        settings = msgspec.convert(head | {"name": head.get("name") or "", "units": {}}, PlatformSpec)
+        state.spec = msgspec.structs.replace(settings, units=units)
     return state
 
 

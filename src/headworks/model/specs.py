@@ -5,7 +5,7 @@
 when a run starts. Durations are in seconds, sizes in bytes. A unit's full name is `app/unit`; an instance is
 `app/unit.2`, or `app/unit` without `instances:`.
 
-Every new field needs a `Since` declaration; see `compatibility.py`.
+`restarts.py` explains the marks on fields.
 """
 
 from functools import lru_cache
@@ -15,10 +15,10 @@ import msgspec
 
 from headworks.model.cluster.edge_access import UnitAccess
 from headworks.model.cluster.placement import Here, Needs, NodeChoice
-from headworks.model.compatibility import RESTARTS, Since
 from headworks.model.history.dashboards import DashboardSpec
 from headworks.model.history.reports import ReportSpec, ShiftSpec
 from headworks.model.recipes.provisions import Binding, Provision
+from headworks.model.restarts import RESTARTS
 from headworks.model.scheduling.triggers import Condition, Cron, Trigger
 from headworks.model.stage.specs import StageSpec
 from headworks.model.supervision.containers import Container
@@ -49,6 +49,9 @@ class Restart(msgspec.Struct, frozen=True):
     force: tuple[int, ...] = ()  # exit codes that always restart
 
 
+TASK_RESTART = Restart("never", backoff_s=60.0, backoff_max_s=600.0)  # the default of a task
+
+
 class Stop(msgspec.Struct, frozen=True):
     """How a run is stopped: the signal, the grace period, then SIGKILL for the whole process tree.
 
@@ -58,8 +61,8 @@ class Stop(msgspec.Struct, frozen=True):
 
     signal: str = "TERM"
     grace_s: float = 10.0
-    to: Annotated[Literal["all", "main"], Since("0.1.0", restarts=False, ignorable=False)] = "all"
-    command: Annotated[tuple[str, ...], Since("0.1.0", restarts=False, ignorable=False)] = ()
+    to: Literal["all", "main"] = "all"
+    command: tuple[str, ...] = ()
 
 
 class Probe(msgspec.Struct, frozen=True):
@@ -75,10 +78,10 @@ class Probe(msgspec.Struct, frozen=True):
     timeout_s: float = 1.0
     failures: int = 3  # consecutive failures that make the unit unhealthy
     status: int | None = None  # http: this code only; None: any 2xx or 3xx; see also `NO_SERVER_ERROR`
-    address: Annotated[str, Since("0.1.0", restarts=False, ignorable=False)] = ""  # sql, jmx: the server
+    address: str = ""  # sql, jmx: the server
     # sql, jmx: the expected result; empty: anything but 0, false or no result
-    expect: Annotated[str, Since("0.1.0", restarts=False, ignorable=False)] = ""
-    headers: Annotated[dict[str, str], Since("0.2.0", restarts=False, ignorable=True)] = {}  # http: request headers
+    expect: str = ""
+    headers: dict[str, str] = {}  # http: request headers
 
 
 class Ready(msgspec.Struct, frozen=True):
@@ -137,9 +140,9 @@ class Upgrade(msgspec.Struct, frozen=True):
     on_failure: Literal["rollback", "pause"] = "rollback"
     restart: bool = True  # False: the new release takes effect at its next start
     # `sequence: 0` is explicit; otherwise 0 means the default order (`core/releases/upgrade_waves.py`)
-    first: Annotated[bool, Since("0.2.0", restarts=False, ignorable=True)] = False
-    # whether a release fails if the stage's source loses its readings; None: by the `version` of its file
-    require_readings: Annotated[bool | None, Since("0.5.0", restarts=False, ignorable=True)] = None
+    first: bool = False
+    # whether a release fails if the stage's source loses its readings; None: it does
+    require_readings: bool | None = None
 
 
 class Publish(msgspec.Struct, frozen=True):
@@ -150,11 +153,11 @@ class Publish(msgspec.Struct, frozen=True):
     rate_limit: int = 1000  # browser requests per second and client address; 0: unlimited
     # Only in the announcements of nodes (`system/cluster/ports/published_ports.py`):
     # `port` then stands for the router of this service
-    proxy: Annotated[ServiceProxy | msgspec.UnsetType, Since("0.3.0", restarts=False, ignorable=True)] = msgspec.UNSET
+    proxy: ServiceProxy | msgspec.UnsetType = msgspec.UNSET
     # of the node's ACME account
-    thumbprint: Annotated[str | msgspec.UnsetType, Since("0.3.0", restarts=False, ignorable=True)] = msgspec.UNSET
+    thumbprint: str | msgspec.UnsetType = msgspec.UNSET
     # a port of a quorum member
-    member: Annotated[bool | msgspec.UnsetType, Since("0.3.0", restarts=False, ignorable=True)] = msgspec.UNSET
+    member: bool | msgspec.UnsetType = msgspec.UNSET
 
 
 class SnapshotSpec(msgspec.Struct, frozen=True):
@@ -175,9 +178,9 @@ class DataSpec(msgspec.Struct, frozen=True):
     exclude: tuple[str, ...] = ()
     backup: bool = True
     load_at_start: bool = False  # instead of `load`, the service reads $HEADWORKS_DUMP
-    snapshot: Annotated[SnapshotSpec | None, Since("0.3.0", restarts=False, ignorable=True)] = None
+    snapshot: SnapshotSpec | None = None
     # `app/volume`: the data is in this named volume instead of `${data_dir}`
-    volume: Annotated[str, Since("0.3.0", restarts=False, ignorable=True)] = ""
+    volume: str = ""
 
 
 class UnitSpec(msgspec.Struct, frozen=True):
@@ -194,7 +197,7 @@ class UnitSpec(msgspec.Struct, frozen=True):
     instances: int | None = None  # None: a single, unnumbered instance
     depends_on: dict[str, Condition] = {}  # full unit names
     # the dependencies with which a service restarts, stops or ends
-    follows: Annotated[dict[str, Follow], Since("0.1.0", restarts=False, ignorable=False)] = {}
+    follows: dict[str, Follow] = {}
     triggers: tuple[Trigger, ...] = ()
     ready: Ready = Ready()
     health: Probe | None = None
@@ -211,13 +214,13 @@ class UnitSpec(msgspec.Struct, frozen=True):
     stderr: Annotated[Literal["own", "merge"], RESTARTS] = "own"
     success_exit: tuple[int, ...] = ()
     timeout_s: float | None = None  # a task's run is stopped after this long, and fails
-    finish_by: Annotated[FinishBy | None, Since("0.1.0", restarts=False, ignorable=False)] = None
+    finish_by: FinishBy | None = None
     retries: int = 0  # how often a task's failed run is retried
     rerun_safe: bool = False
     # name: address; boot holds the sockets and passes them as LISTEN_FDS
     listen: Annotated[dict[str, str], RESTARTS] = {}
     watchdog_s: Annotated[float | None, RESTARTS] = None
-    watch: Annotated[Watch | None, Since("0.1.0", restarts=False, ignorable=False)] = None
+    watch: Watch | None = None
     reload_signal: str | None = None  # `hw reload` sends it; None: reload means restart
     labels: dict[str, str] = {}
     logs: Logs = Logs()
@@ -228,71 +231,71 @@ class UnitSpec(msgspec.Struct, frozen=True):
     # the platform's `engines: {streams: …}`; determines HEADWORKS_BOOTSTRAP
     streams: Annotated[str, RESTARTS] = "embedded"
     # the target of the platform's directory if that is a symbolic link such as `current`
-    release: Annotated[str, Since("0.1.0", restarts=True, ignorable=False)] = ""
-    description: Annotated[str, Since("0.1.0", restarts=False, ignorable=False)] = ""  # one line, for display
+    release: Annotated[str, RESTARTS] = ""
+    description: str = ""  # one line, for display
     # `env` overrides them, and later files override earlier ones
-    env_file: Annotated[tuple[EnvFile, ...], Since("0.1.0", restarts=True, ignorable=False)] = ()
+    env_file: Annotated[tuple[EnvFile, ...], RESTARTS] = ()
     # on a task, makes it a release task
-    upgrade: Annotated[Upgrade | None, Since("0.1.0", restarts=False, ignorable=False)] = None
+    upgrade: Upgrade | None = None
     # for a service that `stages:` declares
-    stage: Annotated[StageSpec | None, Since("0.1.0", restarts=True, ignorable=False)] = None
+    stage: Annotated[StageSpec | None, RESTARTS] = None
     # digest of the release files that the unit uses; `version` is the release. Empty if not deployed
-    content: Annotated[str, Since("0.1.0", restarts=True, ignorable=False)] = ""
+    content: Annotated[str, RESTARTS] = ""
     # where it may run; None: only where it was applied
-    node: Annotated[NodeChoice | None, Since("0.1.0", restarts=False, ignorable=False)] = None
-    needs: Annotated[Needs | None, Since("0.1.0", restarts=False, ignorable=False)] = None
+    node: NodeChoice | None = None
+    needs: Needs | None = None
     # a singleton: at most one run in the cluster
-    exclusive: Annotated[bool, Since("0.1.0", restarts=False, ignorable=False)] = False
-    lease_s: Annotated[float, Since("0.1.0", restarts=False, ignorable=False)] = 0.0  # the lease of a singleton
-    publish: Annotated[Publish | None, Since("0.1.0", restarts=False, ignorable=False)] = None  # for a service
-    proxy: Annotated[ServiceProxy | None, Since("0.2.0", restarts=True, ignorable=False)] = None
+    exclusive: bool = False
+    lease_s: float = 0.0  # the lease of a singleton
+    publish: Publish | None = None  # for a service
+    proxy: Annotated[ServiceProxy | None, RESTARTS] = None
     # it can move between nodes, and only the lease holder may start it
-    leased: Annotated[bool, Since("0.1.0", restarts=True, ignorable=False)] = False
+    leased: Annotated[bool, RESTARTS] = False
     # by units on other nodes: `DEPENDS`, and the conditions of their `after` triggers
-    awaited: Annotated[tuple[str, ...], Since("0.1.0", restarts=False, ignorable=False)] = ()
+    awaited: tuple[str, ...] = ()
     # the instance numbers on this node; without `instances`, any number selects the unit
-    here: Annotated[Here, Since("0.1.0", restarts=False, ignorable=False)] = None
+    here: Here = None
     # each run of a task needs a slot of this pool
-    pool: Annotated[str, Since("0.1.0", restarts=False, ignorable=False)] = ""
+    pool: str = ""
     # a task's triggers start no process, and each start counts as a successful run
-    skip: Annotated[bool, Since("0.1.0", restarts=False, ignorable=False)] = False
+    skip: bool = False
     # its standard streams are a pseudoterminal
-    tty: Annotated[bool, Since("0.1.0", restarts=True, ignorable=False)] = False
+    tty: Annotated[bool, RESTARTS] = False
     # for display only; `stage` then has no query, program or plugin
-    bypass: Annotated[bool, Since("0.1.0", restarts=False, ignorable=False)] = False
-    data: Annotated[DataSpec | None, Since("0.2.0", restarts=False, ignorable=False)] = None
+    bypass: bool = False
+    data: DataSpec | None = None
     # the task's `OnStart` trigger also fires when its run digest changes
-    on_apply: Annotated[bool, Since("0.2.0", restarts=False, ignorable=False)] = False
+    on_apply: bool = False
     # on the main unit of a recipe
-    provides: Annotated[Provision | None, Since("0.2.0", restarts=False, ignorable=False)] = None
-    bindings: Annotated[tuple[Binding, ...], Since("0.2.0", restarts=False, ignorable=False)] = ()
+    provides: Provision | None = None
+    bindings: tuple[Binding, ...] = ()
     # the front of PATH; entries may start with `${home}`
-    program_dirs: Annotated[tuple[str, ...], Since("0.2.0", restarts=True, ignorable=False)] = ()
+    program_dirs: Annotated[tuple[str, ...], RESTARTS] = ()
     # the replicated service that defines it, instead of a file or release
-    replica_of: Annotated[str, Since("0.2.0", restarts=False, ignorable=False)] = ""
+    replica_of: str = ""
     # False: `streams` keeps its default, and runs get no broker address
-    uses_topics: Annotated[bool, Since("0.2.0", restarts=True, ignorable=True)] = True
+    uses_topics: Annotated[bool, RESTARTS] = True
     # published in addition to `publish`
-    more_ports: Annotated[tuple[int, ...], Since("0.2.0", restarts=False, ignorable=False)] = ()
+    more_ports: tuple[int, ...] = ()
     # published even while the service is not ready
-    peer_ports: Annotated[tuple[int, ...], Since("0.2.0", restarts=False, ignorable=False)] = ()
+    peer_ports: tuple[int, ...] = ()
     # referenced by its settings; a new size needs no restart
-    volumes: Annotated[tuple[VolumeSpec, ...], Since("0.2.0", restarts=False, ignorable=False)] = ()
+    volumes: tuple[VolumeSpec, ...] = ()
     # with it, `command` starts with `containers.ENTRYPOINT`
-    container: Annotated[Container | None, Since("0.2.0", restarts=True, ignorable=False)] = None
+    container: Annotated[Container | None, RESTARTS] = None
     # the cgroup part of `limits:`
-    resources: Annotated[ResourceLimits | None, Since("0.2.0", restarts=True, ignorable=False)] = None
-    access: Annotated[UnitAccess | None, Since("0.2.0", restarts=False, ignorable=False)] = None
+    resources: Annotated[ResourceLimits | None, RESTARTS] = None
+    access: UnitAccess | None = None
     # how long the records of a stage may wait before that is a condition; 0: the defaults
-    max_delay_s: Annotated[float, Since("0.3.0", restarts=False, ignorable=True)] = 0.0
+    max_delay_s: float = 0.0
     # a regular expression; a matching line of output is an incident
-    incident_log: Annotated[str, Since("0.3.0", restarts=False, ignorable=True)] = ""
+    incident_log: str = ""
     # a stage that must not share a worker
-    own_process: Annotated[bool, Since("0.3.0", restarts=True, ignorable=True)] = False
+    own_process: Annotated[bool, RESTARTS] = False
     # it lacked a secret when this edge node prepared its release, so the upgrade does not wait for it
-    awaits_secret: Annotated[bool, Since("0.5.0", restarts=False, ignorable=True)] = False
+    awaits_secret: bool = False
     # `logs.file`: receives a copy of each run's output; absolute, or with ${…}
-    log_file: Annotated[str, Since("0.6.0", restarts=True, ignorable=True)] = ""
+    log_file: Annotated[str, RESTARTS] = ""
 
     @property
     def capabilities(self) -> frozenset[str]:
@@ -353,9 +356,8 @@ class TopicSchema(msgspec.Struct, frozen=True):
     compatibility: Literal["backward", "forward", "full", "none"] = "backward"
     violation: Literal["refuse", "dead-letter"] = "refuse"
     # by older version: SQL that converts its records to the next version
-    convert: Annotated[dict[str, str], Since("0.1.0", restarts=False, ignorable=False)] = {}
-    # the `version` of the file that declares the converters; 1 without any
-    edition: Annotated[int, Since("0.5.0", restarts=False, ignorable=False)] = 1
+    convert: dict[str, str] = {}
+    edition: int = 2  # constant; without it, running programs of 0.6.0 would truncate `/` in converters
 
 
 DEFAULT_RETENTION_S = 7 * 86400.0
@@ -376,15 +378,15 @@ class TopicSpec(msgspec.Struct, frozen=True):
     backoff_s: float = 1.0  # before the second attempt; doubled for each further one
     origin: str = ""  # file:line of its declaration
     # in a cluster; None: 3, or the number of nodes if lower
-    replicas: Annotated[int | None, Since("0.1.0", restarts=False, ignorable=False)] = None
+    replicas: int | None = None
     # further settings, by their Kafka names
-    settings: Annotated[dict[str, str], Since("0.1.0", restarts=False, ignorable=False)] = {}
+    settings: dict[str, str] = {}
     # `retention` is explicit, although it equals the default
-    fixed_retention: Annotated[bool, Since("0.3.0", restarts=False, ignorable=True)] = False
+    fixed_retention: bool = False
     # the fields of its records that are labels of their devices
-    device_labels: Annotated[tuple[str, ...], Since("0.5.0", restarts=False, ignorable=True)] = ()
+    device_labels: tuple[str, ...] = ()
     # a key identifies a device only together with the origin of the record
-    per_node: Annotated[bool, Since("0.5.0", restarts=False, ignorable=True)] = False
+    per_node: bool = False
 
     @property
     def has_default_retention(self) -> bool:
@@ -469,7 +471,7 @@ class AlertRoute(msgspec.Struct, frozen=True):
     severity: tuple[str, ...] = ()
     rules: tuple[str, ...] = ()  # glob patterns
     escalate_after_s: float = 0.0  # how long an alert must have been unacknowledged
-    labels: Annotated[tuple[str, ...], Since("0.5.0", restarts=False, ignorable=True)] = ()  # selectors of devices
+    labels: tuple[str, ...] = ()  # selectors of devices
 
 
 class AlertSettings(msgspec.Struct, frozen=True):
@@ -479,11 +481,11 @@ class AlertSettings(msgspec.Struct, frozen=True):
     remind_s: float = 7200.0  # 0: never
     failed_after_s: float = 0.0  # replaces `after_s` for a unit that is not retried
     # URLs, which may hold `${secret:…}`
-    to: Annotated[tuple[str, ...], Since("0.3.0", restarts=False, ignorable=True)] = ()
-    heartbeat: Annotated[str, Since("0.3.0", restarts=False, ignorable=True)] = ""
-    heartbeat_every_s: Annotated[float, Since("0.3.0", restarts=False, ignorable=True)] = 60.0
-    # their URLs are also in `to`, so an older version sends them every alert
-    routes: Annotated[tuple[AlertRoute, ...], Since("0.4.0", restarts=False, ignorable=True)] = ()
+    to: tuple[str, ...] = ()
+    heartbeat: str = ""
+    heartbeat_every_s: float = 60.0
+    # their URLs are also in `to`
+    routes: tuple[AlertRoute, ...] = ()
 
 
 class OutboundSettings(msgspec.Struct, frozen=True):
@@ -505,27 +507,25 @@ class PlatformSpec(msgspec.Struct, frozen=True):
     digest: str = ""
     topics: dict[str, TopicSpec] = {}
     # topics that other users may use
-    shared_topics: Annotated[tuple[str, ...], Since("0.1.0", restarts=False, ignorable=False)] = ("*",)
+    shared_topics: tuple[str, ...] = ("*",)
     # None: only `hw console` starts it
-    console: Annotated[ConsoleSpec | None, Since("0.1.0", restarts=False, ignorable=False)] = None
-    health: Annotated[HealthSettings, Since("0.1.0", restarts=False, ignorable=False)] = HealthSettings()
-    alerts: Annotated[AlertSettings, Since("0.1.0", restarts=False, ignorable=False)] = AlertSettings()
+    console: ConsoleSpec | None = None
+    health: HealthSettings = HealthSettings()
+    alerts: AlertSettings = AlertSettings()
     # for the home and the apps directory together
-    disk_limit_bytes: Annotated[int | None, Since("0.1.0", restarts=False, ignorable=False)] = None
+    disk_limit_bytes: int | None = None
     # where deployed apps are; empty: in the home
-    apps_directory: Annotated[str, Since("0.1.0", restarts=False, ignorable=False)] = ""
-    broker: Annotated[BrokerSpec | None, Since("0.1.0", restarts=False, ignorable=False)] = None
+    apps_directory: str = ""
+    broker: BrokerSpec | None = None
     # name: slots, the maximum number of concurrent runs of its tasks
-    pools: Annotated[dict[str, int], Since("0.1.0", restarts=False, ignorable=False)] = {}
+    pools: dict[str, int] = {}
     # also of times without an offset in CSV files and charts
-    zone: Annotated[str, Since("0.3.0", restarts=False, ignorable=True)] = "UTC"
-    outbound: Annotated[OutboundSettings, Since("0.4.0", restarts=False, ignorable=False)] = OutboundSettings()
-    dashboards: Annotated[tuple[DashboardSpec, ...], Since("0.4.0", restarts=False, ignorable=True)] = ()
-    # the `version` of platform.yaml or, in a release, of app.yaml
-    edition: Annotated[int, Since("0.5.0", restarts=False, ignorable=False)] = 1
-    shifts: Annotated[tuple[ShiftSpec, ...], Since("0.5.0", restarts=False, ignorable=True)] = ()
-    reports: Annotated[tuple[ReportSpec, ...], Since("0.5.0", restarts=False, ignorable=True)] = ()
-    sql: Annotated[SqlSpec | None, Since("0.6.0", restarts=False, ignorable=True)] = None
+    zone: str = "UTC"
+    outbound: OutboundSettings = OutboundSettings()
+    dashboards: tuple[DashboardSpec, ...] = ()
+    shifts: tuple[ShiftSpec, ...] = ()
+    reports: tuple[ReportSpec, ...] = ()
+    sql: SqlSpec | None = None
 
     def service_of(self, unit: UnitSpec) -> UnitSpec | None:
         """The main unit of the recipe that defines this unit. Companions are named `SERVICE-SUFFIX`."""

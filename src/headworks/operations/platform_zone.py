@@ -1,9 +1,8 @@
-"""The time zone in which commands select and print records: the platform's in version 2, and otherwise the machine's.
+"""The platform's time zone, in which commands select and print records.
 
 Read next: `historian/queries/time_zone.py`, which applies it to SQL.
 """
 
-from collections.abc import Callable
 from datetime import tzinfo
 from typing import NamedTuple
 
@@ -17,20 +16,9 @@ lazy from headworks.operations.backup.writing import stored_state
 
 
 class PlatformZone(NamedTuple):
-    """The `zone` and the `version` of platform.yaml."""
+    """The `zone` of platform.yaml."""
 
     name: str = "UTC"
-    edition: int = 1
-
-    @property
-    def in_effect(self) -> tzinfo | None:
-        """The zone of times without an offset; None is the machine's."""
-        return self.rules if self.edition >= 2 else None
-
-    @property
-    def is_ignored(self) -> bool:
-        """Whether the file declares a zone that only version 2 would apply."""
-        return self.edition < 2 and self.name != "UTC"
 
     @property
     def rules(self) -> tzinfo:
@@ -40,12 +28,9 @@ class PlatformZone(NamedTuple):
         except ValueError as error:
             raise Refused(str(error), hint="install the package tzdata") from error
 
-    def instant(self, text: str, now: float, warn: Callable[[str], object]) -> float:
-        """Parse the time of an option, and warn if the platform's zone would give another instant."""
-        at = instant(text, now, self.in_effect)
-        if self.is_ignored and at != instant(text, now, self.rules):
-            warn(f"`{text}` is in this machine's time zone, not in {self.name}; add an offset, or set `version: 2`")
-        return at
+    def instant(self, text: str, now: float) -> float:
+        """Parse the time of an option."""
+        return instant(text, now, self.rules)
 
 
 def zone_of(client: Client) -> PlatformZone:
@@ -55,5 +40,5 @@ def zone_of(client: Client) -> PlatformZone:
             response = client.at_once().fetch(Topics, "GET", "/v1/topics")
     except Unavailable:
         spec = stored_state(client.home).spec
-        return PlatformZone(spec.zone, spec.edition) if spec else PlatformZone()
-    return PlatformZone(response.get("zone", "UTC"), response.get("file_version", 1))
+        return PlatformZone(spec.zone) if spec else PlatformZone()
+    return PlatformZone(response["zone"])

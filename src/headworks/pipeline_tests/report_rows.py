@@ -31,7 +31,7 @@ def report_result(platform: PlatformSpec, report: ReportSpec, records: Sequence[
     calendar = calendar_of(platform, report)
     labels = topic_labels(platform.units.values(), platform.topics.values(), report.topic)
     with tempfile.TemporaryDirectory(prefix="hw-report-") as scratch:
-        pq.write_table(Columns(pa.schema([]), platform.edition).table(records), path := Path(scratch, "records"))
+        pq.write_table(Columns(pa.schema([])).table(records), path := Path(scratch, "records"))
         history = History(StoredDays(None, [path], ANY_TIME), [], labels, None)
         try:
             starts = calendar.starts(report.per, span)

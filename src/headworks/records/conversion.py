@@ -34,9 +34,7 @@ class RecordConverter:
     def __init__(self, topic: str, schema: TopicSchema) -> None:
         self.schema = schema
         types = schema_types(schema.text)
-        self._queries = {
-            version: RecordQuery(sql, types, edition=schema.edition) for version, sql in schema.convert.items()
-        }
+        self._queries = {version: RecordQuery(sql, types) for version, sql in schema.convert.items()}
         self._topic = topic
         self._logged = set[str]()
         self._steps: dict[str, list[RecordQuery]] = {}

@@ -73,7 +73,6 @@ class StageSettings(NamedTuple):
 
     labels: TopicLabels = TopicLabels()
     interval_s: float = 0.0  # see `StageSpec.device_interval_s`
-    alerts_by_learned_interval: bool = False
     silence_rules: Sequence[RuleSpec] = ()
     has_summary_alert: bool = False  # if it reads a list; see `core/alarms/summary_alerts.py`
 
@@ -421,7 +420,7 @@ class StageDevices:
         self.overdue = {}
         self.silent_together = set()
         now_s, declared_s = self.header.sent_s, self.settings.interval_s
-        trusts_learning = self.settings.alerts_by_learned_interval and not (declared_s or self.status.is_exhaustive)
+        trusts_learning = not (declared_s or self.status.is_exhaustive)
         if self.header.status is None or not (declared_s > 0 or trusts_learning):
             return
         self._find_expired(now_s)

@@ -297,9 +297,7 @@ class DeviceTable:
         return StageSettings(
             self.topic_labels(topic),
             unit.stage.device_interval_s,
-            alerts_by_learned_interval=unit.stage.edition >= 2,
             silence_rules=[rule for rule in rules if rule.silent_s and rule.notifies and not rule.by],
-            has_summary_alert=unit.stage.edition < 2,
         )
 
 

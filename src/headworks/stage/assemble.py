@@ -84,7 +84,7 @@ def deliveries_of(spec: StageSpec, number: int, stopping: threading.Event) -> li
         if (ticks := current_run().ticks) is not None:
             _connect_to_tick(deliveries[-1], ends, route, ticks)
         if not (spec.window_s or spec.rule):
-            deliveries[-1].relay = ChangeRelay(spec, route.target, QueryWatch(spec.sql, edition=spec.edition))
+            deliveries[-1].relay = ChangeRelay(spec, route.target, QueryWatch(spec.sql))
     return deliveries
 
 
@@ -112,7 +112,7 @@ def _delivery_of(title: str, ends: Ends, route: Route) -> Delivery:
     if spec.window_s:
         return WindowDelivery(title, ends, route)
     if spec.rule is not None:
-        rule = AlertRule(spec.rule, route.source.name, edition=spec.edition, late_s=spec.late_s)
+        rule = AlertRule(spec.rule, route.source.name, late_s=spec.late_s)
         return RuleDelivery(title, ends, rule, route)
     store = StateStore("sql")
     transform = transform_of(spec, route.home, route.stopping, target_types(route), store=store, remembers=True)
@@ -179,9 +179,9 @@ def transform_of(
         if state_references(stage.sql, stage.lookups).names:
             transform = StatefulSql(stage, types, lookups, store or StateStore("sql"))
         else:
-            transform = Sql(stage.sql, types, lookups, edition=stage.edition)
+            transform = Sql(stage.sql, types, lookups)
     elif stage.rule is not None:
-        transform = AlertRule(stage.rule, stage.source, edition=stage.edition, late_s=stage.late_s)
+        transform = AlertRule(stage.rule, stage.source, late_s=stage.late_s)
     if stage.fields and not SOURCES[parse_address(stage.source).kind].check_fields:
         address, source = parse_address(stage.source), stage.source if remembers else ""
         kind, zone = SOURCES[address.kind].for_address(address), stage_zone(os.environ)

@@ -82,3 +82,7 @@ class Unknown(Unavailable):
     """The write may or may not have been applied. A stalled server may still apply it later."""
 
     code = "unknown_outcome"
+
+
+class OldTables(Refused):
+    """The embedded store needs `migrations/store_tables.py`."""

@@ -25,7 +25,7 @@ from headworks.errors import Error
 from headworks.foundation.sd_notify import Notify
 from headworks.home import Layout
 from headworks.host import installed_code
-from headworks.host.launcher import REHEARSAL, WITHOUT_NOTES
+from headworks.host.launcher import REHEARSAL
 from headworks.host.process_log import log, log_error
 from headworks.model.state import State
 from headworks.native import event_loop
@@ -45,7 +45,7 @@ lazy from headworks.system.serving import serve, server_for_nodes, start_observe
 
 OPEN_FILES_MAX = 65_536
 FINAL_COMMIT_S = 3.0  # time to record the last exits during a shutdown
-NOTES_S_MAX = 30.0  # half of the time that `hw self-update` allows for a test start
+CHECK_S_MAX = 30.0  # half of the time that `hw self-update` allows for a test start
 BOOT_WAIT_S_MAX = 5.0  # if boot does not respond, the API serves the old state and marks it as such
 FIRST_STARTS_S = 0.03  # head start for the first spawns: a concurrent import costs each of their steps 5 ms for the GIL
 
@@ -112,20 +112,21 @@ async def main(home: Path) -> None:
 
 async def rehearse(home: Path) -> None:
     """Dry run for `hw self-update` on a copy of the state: load everything, compute one turn and serve the API."""
+    check_update_path(home)
     async with AsyncExitStack() as closing:
         context = await assemble(home, closing)
         step(context.controller.state, [], context.clock.now())
         await serve(with_observers(context, closing), closing)
-        if os.environ[REHEARSAL] != WITHOUT_NOTES:
-            await asyncio.to_thread(show_upgrade_notes, home)
         Notify().send("READY=1")
 
 
-def show_upgrade_notes(home: Path) -> None:
-    """Show the notes on behalf of the parent, an older `hw self-update`. A failure must not prevent the update."""
-    argv = [sys.executable, "-m", "headworks.operations.self_update.older_command", str(home), str(os.getppid())]
+def check_update_path(home: Path) -> None:
+    """Raise Error if the platform is too old for this update. Its own `hw self-update` cannot know that."""
+    argv = [sys.executable, "-m", "headworks.operations.self_update.update_path", str(home)]
     with suppress(OSError, subprocess.TimeoutExpired):
-        subprocess.run(argv, timeout=NOTES_S_MAX, check=False)
+        result = subprocess.run(argv, timeout=CHECK_S_MAX, stdout=subprocess.PIPE, text=True, check=False)
+        if result.stdout:
+            raise Error(result.stdout)
 
 
 if __name__ == "__main__":

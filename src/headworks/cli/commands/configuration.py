@@ -60,8 +60,8 @@ lazy from headworks.config.yaml_writing import yaml_lines
 lazy from headworks.host.data_directories import abandoned_data
 lazy from headworks.host.releases.apps_directory import use_apps_directory
 lazy from headworks.model.specs import PlatformSpec
+lazy from headworks.operations.older_platform import check_supported
 lazy from headworks.operations.services.namespaces import empty_databases
-lazy from headworks.operations.supported_settings import check_supported
 lazy from headworks.system.requests.renamed_stages import check_renamed
 
 
@@ -162,7 +162,7 @@ def plan(cli: CliContext, path: str | None, more: tuple[str, ...], detailed_exit
     Shows the action for each unit and its reason: none, create, reload (processes keep running), restart, recreate or
     remove.
 
-    With `version: 2`, a plan that cannot be applied exits with the status that `hw apply` would have.
+    A plan that cannot be applied exits with the status that `hw apply` would have.
     """
     loaded = read(cli, path, more, applying=True)
     planned, downloads = _compute_plan(cli, loaded), planned_downloads(cli.home, loaded)
@@ -196,7 +196,7 @@ def plan(cli: CliContext, path: str | None, more: tuple[str, ...], detailed_exit
     )
     if not _is_new(cli):
         warn_of_outdated(cli.message, cli.client(), planned.restarted)
-    conclude(cli, obstacle, loaded.spec.edition)
+    conclude(cli, obstacle)
     if detailed_exitcode and has_changes:
         raise click.exceptions.Exit(Exit.CHANGES)
 
@@ -269,7 +269,7 @@ def _compute_plan(cli: CliContext, loaded: Loaded) -> Plan:
     if not _is_new(cli):
         config = cli.client().config()
         refuse_deployed(loaded, config)
-        check_supported(cli.client(), loaded.spec)
+        check_supported(cli.client())
         old = spec_in(config)
     check_renamed(old.units if old else {}, loaded.spec.units)
     warn_of_abandoned_data(cli, old, loaded.spec)

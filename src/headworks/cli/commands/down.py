@@ -24,7 +24,7 @@ from headworks.names import short, unit_of
 from headworks.native import signals
 from headworks.native.processes import wait_for_exit
 lazy from headworks.client.store_file import stored_units
-lazy from headworks.config.behaviour.affected import has_end
+lazy from headworks.connector_api.stage_ends import has_end
 lazy from headworks.host.boot_process import stop_boot
 lazy from headworks.host.containers.podman import Podman
 

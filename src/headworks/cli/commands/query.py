@@ -38,7 +38,7 @@ def query(cli: CliContext, /, sql: str, *, start: str | None, until: str | None,
     """Run a SQL query over topics and their history.
 
     SQL is one SELECT statement in DuckDB's dialect. A table is a topic, or the name of a stage with a Parquet target.
-    `history.TOPIC` is a topic together with its archive. With `version: 2`, times are in the platform's `zone`.
+    `history.TOPIC` is a topic together with its archive. Times are in the platform's `zone`.
 
     \b
     Examples:
@@ -52,18 +52,15 @@ def query(cli: CliContext, /, sql: str, *, start: str | None, until: str | None,
     run_in_resident(cli)
     now, period = time.time(), scan.ALL_TIME
     zone = zone_of(cli.client())
-    warnings: list[str] = []
     if start is not None:
-        period = range(round(zone.instant(start, now, warnings.append) * 1000), period.stop)
+        period = range(round(zone.instant(start, now) * 1000), period.stop)
     if until is not None:
-        period = range(period.start, round(zone.instant(until, now, warnings.append) * 1000))
+        period = range(period.start, round(zone.instant(until, now) * 1000))
     if not period:
         raise Refused("cannot run the query: the time range is empty", hint="set --from to a time before --until")
     with tempfile.TemporaryDirectory(prefix="hw-query-") as scratch, _admitted(cli, memory) as slot:
         catalog = tables.TableCatalog(cli.client, cli.message, Path(scratch), scan.Scan(period))
         catalog.redactor = cli.redactor()
-        for warning in warnings:
-            catalog.warn(warning)
         consume = query_output.print_csv if as_csv else partial(query_output.show, cli)
         guard, bounds = (check_topic, limits.QueryLimits(REMOTE_DEADLINE_S)) if cli.is_restricted else (None, None)
         engine.run(sql, catalog, memory, consume, guard=guard, zone=zone, limits=bounds, on_last_row=slot.close)

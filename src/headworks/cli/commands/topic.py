@@ -271,7 +271,7 @@ def reset(cli: CliContext, group: str, name: str, target: str, yes: bool) -> Non
     with ExitStack() as stack:
         with as_platform():  # an operator may move offsets, but not start the broker
             cluster, _ = stack.enter_context(connected(cli.client()))
-        position = parse_position(target, zone_of(cli.client()), cli.message)
+        position = parse_position(target, zone_of(cli.client()))
         response = reset_group(cluster, position, cli.client() if yes else None, group=group, name=name)
     cli.show(response, reset_view)
     if all(partition["from"] is None for partition in response["partitions"]):

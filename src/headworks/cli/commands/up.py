@@ -45,7 +45,7 @@ from headworks.client.changes import record_change
 from headworks.client.responses import Platform, Units
 from headworks.config.reading.applied_from import applied_from
 from headworks.config.reading.locate import file_of
-from headworks.errors import NotFound, Refused
+from headworks.errors import Error, NotFound, Refused
 from headworks.foundation.sizes import pluralize
 from headworks.home import Layout
 from headworks.names import short
@@ -67,9 +67,12 @@ lazy from headworks.cli.init_process import continue_in_child
 lazy from headworks.config import Loaded, Plan, plan
 lazy from headworks.config.differences.adopted_topics import with_adoption_risks
 lazy from headworks.config.known_secrets import redactor_for_plan
+lazy from headworks.model.home_format import FORMAT
 lazy from headworks.model.specs import PlatformSpec
 lazy from headworks.nodes import topic_location
-lazy from headworks.operations.supported_settings import check_supported
+lazy from headworks.operations.older_platform import check_supported
+lazy from headworks.operations.self_update.upgrade import home_format
+lazy from headworks.operations.self_update.upgrade_notes import own_notes
 lazy from headworks.system.processes.actual_topics import LOOKUP_ERRORS, topics_in_files
 
 STOPPED_MAX = 5  # stopped units listed by name
@@ -182,6 +185,8 @@ class _Start(NamedTuple):
 
 def _start(cli: CliContext, client: Client, loaded: Loaded | None, early: EarlyBoot | None, options: _Start) -> None:
     """Ensure that the platform is running, with this configuration or else the last one applied."""
+    if not options.has_run and early is None:
+        _print_upgrade_notes(cli)
     if loaded is not None:
         with rollback_on_failure(client.home, early):
             prepare_home(cli, loaded)
@@ -205,6 +210,13 @@ def _start(cli: CliContext, client: Client, loaded: Loaded | None, early: EarlyB
             warn_of_outdated(cli.message, client)
     if not options.has_run:
         record_change(client.home, "up")
+
+
+def _print_upgrade_notes(cli: CliContext) -> None:
+    """A stopped home of an earlier release is migrated when it starts, without a plan."""
+    with suppress(Error, *LOOKUP_ERRORS):  # the platform reports a damaged store
+        if 0 < home_format(cli.home) < FORMAT and (notes := own_notes(cli.home)):
+            cli.message(notes, "yellow")
 
 
 def warn_of_topic_risks(cli: CliContext, spec: PlatformSpec) -> None:
@@ -341,7 +353,7 @@ def apply(cli: CliContext, client: Client, loaded: Loaded, *, again: bool = Fals
         cli.message(f"{reason}; correct the file, or run `hw up DIRECTORY --again`", "yellow")
         return plan(old, old or loaded.spec)
     refuse_deployed(loaded, response)
-    check_supported(client, loaded.spec)
+    check_supported(client)
     warn_of_abandoned_data(cli, old, loaded.spec)
     planned = plan(old, loaded.spec, redactor_for_plan(client.home, old, loaded.spec))
     if not planned.changed:

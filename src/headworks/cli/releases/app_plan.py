@@ -17,11 +17,11 @@ from headworks.config.differences.compare import changed_release_settings
 from headworks.config.known_secrets import redactor_for_plan
 from headworks.errors import Error, Refused, from_dict
 from headworks.host.releases.folders import AppFolder
+from headworks.operations.older_platform import check_supported
 from headworks.operations.releases.deployment import platform_context, with_stored_lists
 from headworks.operations.releases.installations import with_variables
 from headworks.operations.releases.preparation import Source, load_shown
 from headworks.operations.releases.source_choices import continued
-from headworks.operations.supported_settings import check_supported
 
 
 def show_app_plan(cli: CliContext, source: Source, obstacle: Error | None, *, allow_move: bool) -> None:
@@ -38,7 +38,7 @@ def show_app_plan(cli: CliContext, source: Source, obstacle: Error | None, *, al
     installation = with_variables(installation, source.variables)
     context = replace(context, installation=None if installation.is_plain else installation)
     loaded = load_shown(source.path.resolve(), source.shown, context, Checks(environment=dict(os.environ)))
-    check_supported(client, loaded.spec)
+    check_supported(client)
     response = client.call("POST", f"/v1/apps/{app}/plan", msgspec.to_builtins(loaded.spec), timeout_s=CHANGE_S)
     try:
         old = _deployed_settings(cli, app, response["release"], old_context)
@@ -60,7 +60,7 @@ def show_app_plan(cli: CliContext, source: Source, obstacle: Error | None, *, al
         lambda data, display: [*_plan_lines(data, display), *footer],
         lambda data: [setting["key"] for setting in data["settings"]],
     )
-    conclude(cli, obstacle, loaded.spec.edition)
+    conclude(cli, obstacle)
 
 
 def _deployed_settings(cli: CliContext, app: str, release: str, context: PlatformContext) -> Answer:

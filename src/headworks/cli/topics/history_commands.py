@@ -59,7 +59,7 @@ def history(cli: CliContext, name: str) -> None:
     if cli.is_restricted:
         check_topic(name)
     require_query_extra(cli, "show the history")
-    cli.show(history_overview(cli.client(), name), partial(overview_view, zone=history_zone(cli).rules))
+    cli.show(history_overview(cli.client(), name), partial(overview_view, zone=zone_of(cli.client()).rules))
 
 
 @declare(role="admin", recorded="by_command")
@@ -95,7 +95,7 @@ def correct(cli: CliContext, /, name: str, **choice: Any) -> None:
     """
     _check_usage(choice)
     require_query_extra(cli, "correct the history")
-    period = period_of(history_zone(cli), choice["start"], choice["end"])
+    period = period_of(zone_of(cli.client()), choice["start"], choice["end"])
     choice["names"] = choice["names"] and _new_keys(choice["names"])
     run_change(cli, name, _Change(partial(_edit, choice, period)), choice, ThrottledProgress(cli.message))
 
@@ -150,7 +150,7 @@ def load(cli: CliContext, /, name: str, files: tuple[IO[bytes], ...], **choice: 
     if choice["stamped"] == "end" and not interval_ms:
         raise click.UsageError("--stamped end needs the length of the interval, such as --interval 15m")
     require_query_extra(cli, "load the files")
-    zone, progress = history_zone(cli), ThrottledProgress(cli.message)
+    zone, progress = zone_of(cli.client()), ThrottledProgress(cli.message)
     choice["csv"] = CsvOptions(**{option: choice[option] for option in CsvOptions._fields})
     choice["period"] = period_of(zone, choice["start"], choice["end"])
     choice["stamp_offset_ms"] = interval_ms if choice["stamped"] == "end" else 0
@@ -241,16 +241,11 @@ def _assigned(option: str, texts: Sequence[str], example: str) -> dict[str, str]
     return assigned
 
 
-def history_zone(cli: CliContext) -> PlatformZone:
-    """These commands use the platform's zone in either version of the configuration."""
-    return zone_of(cli.client())._replace(edition=2)
-
-
 def period_of(zone: PlatformZone, start: str | None, end: str | None) -> range:
     """The range of `--from` and `--until`, in milliseconds."""
 
     def time_ms(text: str) -> int:
-        return min(max(round(zone.instant(text, now, lambda _: None) * 1000), SQL_TIME.start), SQL_TIME.stop)
+        return min(max(round(zone.instant(text, now) * 1000), SQL_TIME.start), SQL_TIME.stop)
 
     now = time.time()
     start_ms = SQL_TIME.start if start is None or start == "earliest" else time_ms(start)
@@ -268,7 +263,7 @@ def run_change(
 ) -> None:
     """Preview or commit a change, and print its effect. `choice` has the parameters `note` and `yes`."""
     order = ChangeOrder(note=choice["note"], description=_given_options(), is_confirmed=choice["yes"])
-    view = partial(change_view, zone=history_zone(cli).rules)
+    view = partial(change_view, zone=zone_of(cli.client()).rules)
     response = change_history(cli.client(), name, change.edit_for, order, progress) | change.details()
     cli.show(response, view)
     if response["has_effect"] and not choice["yes"]:

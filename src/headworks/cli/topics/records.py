@@ -93,17 +93,17 @@ def show_records(
         raise Refused(f"cannot use --until with {other}", hint="use --until only to read a range of existing records")
     zone = zone_of(cli.client())
     if choice.group:
-        _read_as_member(cli, cluster, name, choice, topics_info=topics_info, zone=zone.in_effect)
+        _read_as_member(cli, cluster, name, choice, topics_info=topics_info, zone=zone.rules)
         return
     partitions = [item for item in partitions_of(cluster, name) if choice.partition in (None, item[1])]
     if not partitions:
         raise NotFound(f"cannot find partition {choice.partition} of {name}")
     test, ends = choice.test, cluster.offsets(partitions, END)
     if choice.until is not None:
-        before = group_offsets.offsets_at(cluster, name, *parse_position(choice.until, zone, cli.message))
+        before = group_offsets.offsets_at(cluster, name, *parse_position(choice.until, zone))
         ends = {item: min(end, before[item]) for item, end in ends.items()}
     if choice.start is not None:
-        time_ms, offset = parse_position(choice.start, zone, cli.message)
+        time_ms, offset = parse_position(choice.start, zone)
         starts = {
             item: at
             for item, at in group_offsets.offsets_at(cluster, name, time_ms, offset).items()
@@ -131,10 +131,10 @@ def show_records(
         cli.show({"schema": "hw.records/1", "records": records}, lambda *_: [])
         return
     with until_output_closes():
-        print_records(cli, name, selected, choice.raw, zone.in_effect, releases=releases)
+        print_records(cli, name, selected, choice.raw, zone.rules, releases=releases)
         if choice.follow and choice.start is None:
             later = chosen(follow_records(cluster, dict(ends), None))
-            print_records(cli, name, later, choice.raw, zone.in_effect, releases=releases)
+            print_records(cli, name, later, choice.raw, zone.rules, releases=releases)
 
 
 def _read_as_member(

@@ -55,7 +55,7 @@ def recompute(
     if (resume or abort) and (name or start or end or targets or archive or resume == abort):
         raise click.UsageError("use either --resume or --abort, without a stage or a range")
     zone = zone_of(cli.client())
-    view = partial(recompute_view, zone=zone.in_effect)
+    view = partial(recompute_view, zone=zone.rules)
     if abort:
         procedure.abort(cli.client(), cli.message)
         text = "aborted the recompute; targets that it had replaced keep the new rows"
@@ -63,8 +63,8 @@ def recompute(
     elif resume:
         cli.show(procedure.resume(cli.client(), cli.message, force=force), view)
     elif name and start:
-        start_ms = None if start == "earliest" else _past_ms(cli, start, zone)
-        end_ms = None if end is None else _past_ms(cli, end, zone)
+        start_ms = None if start == "earliest" else _past_ms(start, zone)
+        end_ms = None if end is None else _past_ms(end, zone)
         command = RecomputeRange(name, start_ms, end_ms, tuple(map(shown_address, targets)), archive, force, yes)
         cli.show(stage_commands.run(cli.client(), command, cli.message), view)
         if not yes:
@@ -73,9 +73,9 @@ def recompute(
         raise click.UsageError("specify a stage and --from, for example `hw stage recompute energy --from 3d`")
 
 
-def _past_ms(cli: CliContext, text: str, zone: PlatformZone) -> int:
+def _past_ms(text: str, zone: PlatformZone) -> int:
     now = time.time()
-    seconds = zone.instant(text, now, lambda warning: cli.message(warning, "yellow"))
+    seconds = zone.instant(text, now)
     if not 0 <= seconds <= now:
         raise Refused(f"cannot use {text[:80]!r}: the time is not between 1970 and now", hint="use a time such as `3d`")
     return int(seconds * 1000)

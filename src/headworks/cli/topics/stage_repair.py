@@ -34,7 +34,7 @@ def repair(cli: CliContext, name: str, release: int, *, yes: bool) -> None:
     with `hw stage recompute --force`. Other targets get its results again. In a cluster, any server can run this.
     """
     response = stage_commands.run(cli.client(), RepairRelease(name, release, yes), cli.message)
-    cli.show(response, partial(_view, zone=zone_of(cli.client()).in_effect))
+    cli.show(response, partial(_view, zone=zone_of(cli.client()).rules))
     cli.message(
         f"check the data, then run `hw stage ack {name}`" if yes else "nothing was changed; add --yes to repair"
     )

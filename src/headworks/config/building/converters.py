@@ -86,7 +86,7 @@ def _is_one_to_one(
     """
     sample = Record(b"a key", json.dumps(dict.fromkeys(_fields(old))).encode(), (("a header", b"its value"),), 1_000)
     try:
-        results = RecordQuery(sql, edition=declared.edition).apply(sample)
+        results = RecordQuery(sql).apply(sample)
     except Refused:  # it may work for other values
         return True
     if len(results) > 1:

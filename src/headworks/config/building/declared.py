@@ -72,7 +72,6 @@ class Declared(Struct, frozen=True):
     zone: str
     context: ValidationContext
     calendars: NamedCalendars = field(default_factory=NamedCalendars)  # calendars and blackouts that triggers may name
-    edition: int = 1  # the `version` of its file
     stored_lists: Callable[[], StoredLists | None] = lambda: None  # if the unit is part of a registered release
 
     @property

@@ -21,7 +21,6 @@ from headworks.connector_api.polling.fields import FIELDS_MAX
 from headworks.connector_api.registry import SOURCES
 from headworks.errors import Refused
 from headworks.foundation.durations import duration
-from headworks.foundation.text_encoding import Undecodable
 from headworks.model.stage.specs import BY_NODE, ONLY_CHANGES, Address, NodeLists
 lazy from headworks.connector_api.lists.selection import PART_ROWS, division_hint
 
@@ -130,16 +129,10 @@ def _build(declared: Declared, key: str, read: Callable[[], AssignedRows | None]
 
 
 def _read_or_restore(declared: Declared, key: str, read: Callable[[], AssignedRows | None]) -> AssignedRows | None:
-    """Read a list. If a registered release has a file that does not decode, return the rows that it has stored.
-
-    Its address may lack `encoding`, and cannot be corrected, because a release is immutable and may be signed.
-    """
-    try:
+    """Read a list, unless its release is registered: another version of Headworks may have read it differently."""
+    stored = declared.stored_lists() if getattr(declared.settings, key) else None
+    if stored is None:
         return read()
-    except Undecodable:
-        stored = declared.stored_lists()
-        if stored is None:
-            raise
     selectors = stored.node_lists or NodeLists()
     history = unpack(stored.dated_rows)
     if key == "hosts":

@@ -1,7 +1,7 @@
 """Opens a list of devices, tags or keys, and reports its problems. Read next: `connector_api/lists/`."""
 
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from typing import NamedTuple
 from urllib.parse import unquote
 
@@ -17,7 +17,6 @@ from headworks.connector_api.lookups import LOOKUPS
 from headworks.errors import Refused
 from headworks.model.signals.device_values import parse_zone
 from headworks.model.stage.specs import Address
-lazy from headworks.connector_api.lists.literal import read_literally
 lazy from headworks.connector_api.lists.reading import read_list
 
 FILE_BYTES_MAX = {"csv": 4 << 20, "xlsx": 4 << 20, "l5x": 32 << 20}  # by the kind of address
@@ -49,8 +48,8 @@ def read_rows(
 ) -> ListRows | None:
     """The result of `validate`, or None after reporting errors. Raises Refused if the file cannot be opened.
 
-    Older versions read `valid_from` and `valid_until` as labels. So they are dates only with the option `dated`, or if
-    the list is invalid otherwise, as it is with several rows for a device.
+    `valid_from` and `valid_until` may be labels. They are dates only with the option `dated`, or if the list is invalid
+    otherwise, as it is with several rows for a device.
     """
     address = _file_address(text, list_format)
     if string_column:
@@ -67,17 +66,6 @@ def read_rows(
     choice = address.options.get(dates.OPTION)
     rows, findings, list_dates = read(is_dated=choice == "true")
     is_undecided = list_dates.has_dates and choice is None
-    is_released_address = address.kind == "csv" and address.options.keys() <= _CSV_OPTIONS
-    may_be_literal = declared.edition == 1 and is_released_address and list_format.released_synonyms is not None
-    is_fatal = any(finding.is_fatal for finding in findings.grouped())
-    if may_be_literal and not is_fatal and (literal := read_literally(content, address, list_format)):
-        literal_findings = Findings(address.place)
-        literal = validate(literal, literal_findings)
-        if not literal_findings.has_errors:
-            if is_undecided:
-                _warn_of_dates(literal_findings)
-            report(declared, key, [*literal_findings.grouped(), *_version_warnings(literal, rows, findings)])
-            return ListRows(literal, [])
     if is_undecided and findings.has_errors:
         rows, findings, list_dates = read(is_dated=True)
     elif is_undecided:
@@ -104,28 +92,6 @@ def report(declared: Declared, key: KeyPath, findings: Iterable[Finding]) -> Non
     for finding in findings:
         add = declared.warn if finding.is_warning else declared.refuse
         add(key, finding.message, finding.hint)
-
-
-def _version_warnings(literal: Rows, rows: Rows, findings: Findings) -> Iterator[Finding]:
-    """The warnings for a list that keeps its literal reading. `rows` and `findings` are those of version 2."""
-    changed = [line for line in literal if literal[line] != rows.get(line)]
-    if changed and not findings.has_errors:
-        old, new = literal[changed[0]], rows.get(changed[0], {})
-        example = f"{_cells_not_in(old, new)} becomes {_cells_not_in(new, old)}"
-        hint = "to read the list that way now, add any mapping, such as `map=name:name`"
-        for line in changed:
-            findings.warn(f"`version: 2` reads the list differently: {example}", hint, line)
-    for finding in findings.grouped():
-        if finding.is_warning:
-            yield finding
-        else:
-            hint = f"{finding.hint}\nthe list is read as in 0.4.0; with `version: 2`, this is an error"
-            yield Finding(finding.message, hint.strip(), is_warning=True)
-
-
-def _cells_not_in(row: Row, other: Row) -> str:
-    cells = [f"`{name}: {str(cell)[:80]}`" for name, cell in row.items() if cell not in (None, other.get(name))]
-    return ", ".join(cells) or "nothing"
 
 
 def _file_address(text: str, list_format: ListFormat) -> Address:

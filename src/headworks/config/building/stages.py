@@ -97,7 +97,6 @@ def build_stage(declared: Declared) -> StageSpec | None:
         if settings.state
         else None,
         raw=declared.text(settings.raw, "raw") if settings.raw else "",
-        edition=declared.edition,
     )
     stage = _with_fields(declared, settings, stage)
     if (

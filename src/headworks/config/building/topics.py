@@ -148,7 +148,7 @@ def _schema(declared: Declared, name: str, settings: RecordSchema, home: str | N
     history = None if home is None else Path(home, Layout.TOPIC_SCHEMAS, name)
     spec = replace(spec, convert=build_converters(declared, name, settings.convert, spec, history))
     if spec.convert:
-        spec = replace(spec, edition=declared.edition)
+        spec = replace(spec)
     if history is not None and settings.compatibility != "none":
         _check_history(declared, path, spec, schema, history)
     return spec

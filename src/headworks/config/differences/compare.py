@@ -10,7 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 lazy import yaml
 
-from headworks.config.behaviour.editions import changed_versions
+from headworks.config.differences.divisions import division_warning
 from headworks.config.differences.history_risks import with_history_risks
 from headworks.config.differences.masking import masked
 from headworks.config.differences.pipeline_risks import PossibleRenames, with_limit_risks, with_replica_risk
@@ -31,16 +31,15 @@ from headworks.model.changes import SettingChange
 from headworks.model.cluster.replication import Definition
 from headworks.model.offsite import RECIPE, TASK
 from headworks.model.scheduling.triggers import OnStart
-from headworks.model.specs import PlatformSpec, Ready, Restart, UnitSpec
+from headworks.model.specs import TASK_RESTART, PlatformSpec, Ready, UnitSpec
 from headworks.model.supervision.proxy import CONSOLE_RELAY
 from headworks.names import split_app
 
 NOT_COMPARED = {"origin", "here", "leased", "awaited"}  # moving a line is no change; the rest is set by the cluster
-TASK_RESTART = Restart("never", backoff_s=60.0, backoff_max_s=600.0)
 DECLARED = "declared"
 _UNIT_FIELDS = [name for name in UnitSpec.__struct_fields__ if name not in {*NOT_COMPARED, "app", "name", "volumes"}]
-# `root` and `vars` appear where they are used, and `edition` has its own entries
-_NOT_PLATFORM_WIDE = {"units", "topics", "digest", "root", "vars", "edition"}
+# `root` and `vars` appear where they are used
+_NOT_PLATFORM_WIDE = {"units", "topics", "digest", "root", "vars"}
 _RECIPE_KEYS = ("extensions", "settings", "locale")  # recipes pass them on in variables of the same name
 _BACKUP_KEYS = {  # variable of the task → key, and the unit of a number
     "RESTIC_REPOSITORY": ("to", ""),
@@ -54,18 +53,12 @@ _BACKUP_KEYS = {  # variable of the task → key, and the unit of a number
 }
 
 
-def changed_settings(
-    old: PlatformSpec | None, new: PlatformSpec, redactor: Redactor, app: str = "main"
-) -> list[SettingChange]:
-    """Every setting that differs: those of the platform, then of units, topics and volumes.
-
-    `app` is the deployed app, if the specs are its releases.
-    """
+def changed_settings(old: PlatformSpec | None, new: PlatformSpec, redactor: Redactor) -> list[SettingChange]:
+    """Every setting that differs: those of the platform, then of units, topics and volumes."""
     embedded = {name: value for name, value in new.engines.items() if value == "embedded"}
-    old = old or PlatformSpec(new.name, {}, embedded, edition=new.edition)
+    old = old or PlatformSpec(new.name, {}, embedded)
     fields = [name for name in _differing(old, new) if name not in _NOT_PLATFORM_WIDE]
-    changes = list(changed_versions(old, new, app))
-    changes += _compare("", "platform", values_of(old, fields), values_of(new, fields), redactor)
+    changes = list(_compare("", "platform", values_of(old, fields), values_of(new, fields), redactor))
     renamed = renamed_units(old.units, new.units)
     for name, unit in new.units.items():
         if (before := old.units.get(renamed.get(name, name))) is None:
@@ -249,7 +242,10 @@ def _compare(section: str, subject: str, old: Values, new: Values, redactor: Red
         if before == after or is_implied:  # such as the defaults of an added section
             continue
         old_text, new_text = (None if value is None else masked(key, value.shown, redactor) for value in pair)
-        changes.append(SettingChange(key, old_text, new_text, subject, *risk_of(key, before, after)))
+        risk, warning = risk_of(key, before, after)
+        changes.append(
+            SettingChange(key, old_text, new_text, subject, risk, warning or division_warning(key, before, after))
+        )
         if SECTION in (before, after):
             sections.add(key)
     for change in changes:  # the settings of a section already show that it is added or removed

@@ -81,8 +81,8 @@ _KEYS: dict[str, dict[str, str]] = {
 _SECTIONS = {"Data": "data", "File": "file"}  # triggers whose fields are nested in the file
 # Fields that only repeat other settings.
 _DERIVED = {
-    "StageSpec": ("wiring", "instances", "edition", "behaviours", "node_lists"),
     "TopicSchema": ("edition",),
+    "StageSpec": ("wiring", "instances", "node_lists"),
     "RuleSpec": ("name", "listed_labels", "has_variables"),
     "Cron": ("seed",),
     "Binding": ("variables", "dependencies", "templates"),

@@ -28,7 +28,6 @@ from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.yaml_nodes import TEXT_BYTES_MAX, MappingNode, Node, ScalarNode, SequenceNode, read
 from headworks.deprecations import UNIT_KEYS
 from headworks.errors import Refused
-from headworks.model.compatibility import EDITIONS
 from headworks.model.escaping import escape
 
 FILES_MAX = 256
@@ -53,7 +52,6 @@ class Sources(Struct):
     files: list[str] = field(default_factory=list)
     layers: list[str] = field(default_factory=list)  # the files that the user named; the rest are included
     folders: list[str] = field(default_factory=list)  # directories searched by `include:` patterns
-    first_files: dict[str, tuple[str, object]] = field(default_factory=dict)  # of each app, with its `version`
     too_many: bool = False
     is_release: bool = False  # files outside `root` are not read, so that no error can quote them
 
@@ -191,13 +189,12 @@ def _layer(visit: _Visit, file: str, named_at: Location, ancestors: tuple[str, .
             report.add(
                 Location(file, 1),
                 "the file must be a map of `key: value` pairs",
-                "begin with `version: 2` and `platform: NAME`",
+                "begin with `platform: NAME`",
             )
         return
     app = node.get("app")
     if isinstance(app, ScalarNode) and app.text and ancestors:
         visit = _Visit(sources, report, app.text)
-    _check_version(visit, node, file)
     for item, name in _included_files(node, file, visit):
         included = os.path.normpath(os.path.join(os.path.dirname(file), name))
         directory = os.path.normpath(os.path.join(report.directory_of(file), os.path.dirname(name)))
@@ -206,16 +203,6 @@ def _layer(visit: _Visit, file: str, named_at: Location, ancestors: tuple[str, .
     merged = merge(sources.apps.get(visit.app), node)
     assert isinstance(merged, MappingNode)
     sources.apps[visit.app] = merged
-
-
-def _check_version(visit: _Visit, node: MappingNode, file: str) -> None:
-    """The first file of an app sets its `version`. Another file must not change the meaning of that one."""
-    stated = node.get("version")
-    version = (stated.value if isinstance(stated, ScalarNode) else None) or 1
-    first_file, expected = visit.sources.first_files.setdefault(visit.app, (file, version))
-    if stated is not None and version != expected and version in EDITIONS and expected in EDITIONS:
-        message = f"this file has version {version}, but `{first_file}` has version {expected}"
-        visit.report.add(stated.location, message, "use the same `version` in both files, or remove it from this one")
 
 
 def _included_files(node: MappingNode, file: str, visit: _Visit) -> Iterator[tuple[ScalarNode, str]]:

@@ -5,15 +5,11 @@ from typing import Annotated, Any
 from pydantic import BeforeValidator, Field
 
 from headworks.config.schema.field_types import Boolean, Constant, Duration, Text
-from headworks.config.schema.history import Added, StoredIn
 from headworks.config.schema.label_selectors import LabelSelectors
 from headworks.config.schema.placement import Nodes
 from headworks.config.schema.reports import WeeklyHours
 from headworks.config.schema.section import Section, one_or_many
 from headworks.model.alarms.alerts import Severity
-from headworks.model.alarms.rules import RuleSpec
-from headworks.model.specs import AlertRoute, AlertSettings
-from headworks.model.stage.specs import StageSpec
 
 
 def _as_hours(value: Any) -> Any:
@@ -43,26 +39,22 @@ class AlertRule(Section):
         default=None, description="Instead of `when`: alert once a key has sent nothing for this long."
     )
     key: Constant = Field(default="", description="Only records whose key matches this pattern, such as `pump-*`.")
-    labels: Annotated[LabelSelectors, StoredIn(RuleSpec, "labels")] = Field(
-        default=[], description="Only devices with these labels, such as `line=2`."
-    )
+    labels: LabelSelectors = Field(default=[], description="Only devices with these labels, such as `line=2`.")
     by: Constant = Field(default="", description="A field or SQL expression that identifies a device. Default: `key`.")
     forget_after: Duration = Field(
         default=0.0, description="Forget a key and resolve its alert after this long without a record. `0` keeps it."
     )
-    severity: Annotated[Severity, StoredIn(RuleSpec, "severity")] = Field(
-        default="warning", description="Orders the list of alerts, and selects `alerts.routes`."
-    )
-    message: Annotated[Constant, StoredIn(RuleSpec, "message")] = Field(
+    severity: Severity = Field(default="warning", description="Orders the list of alerts, and selects `alerts.routes`.")
+    message: Constant = Field(
         default="", description="The text of the alert, with the record's fields: `{key} is at {celsius:.1f} °C`."
     )
-    calendar: Annotated[RuleCalendar, StoredIn(RuleSpec, "calendar")] = Field(
+    calendar: RuleCalendar = Field(
         default=[], description="The hours in which the rule raises alarms, in the file's `zone`. Default: always."
     )
-    hold_fields: Annotated[Boolean, StoredIn(RuleSpec, "hold_fields")] = Field(
+    hold_fields: Boolean = Field(
         default=False, description="A field that a record lacks keeps its latest value from the same device."
     )
-    late: Annotated[Duration, Added("0.5.0")] = Field(
+    late: Duration = Field(
         default=0.0, description="How long `latest` waits for the readings of other keys, by default `5s`."
     )
     node: Nodes = Field(default=None, description="Where the rule of a deployed app runs, as for a unit.")
@@ -76,7 +68,7 @@ class NotificationRoute(Section):
     rules: Annotated[list[Constant], one_or_many] = Field(
         default=[], description="Only the alerts of these rules, such as `hot`, `boiler-*` or `APP/hot`."
     )
-    labels: Annotated[LabelSelectors, StoredIn(AlertRoute, "labels")] = Field(
+    labels: LabelSelectors = Field(
         default=[], description="Only the alerts of devices that match all these selectors, such as `line=2`."
     )
     escalate_after: Duration = Field(
@@ -87,7 +79,7 @@ class NotificationRoute(Section):
 class AppAlerts(Section):
     """The alert rules of an app."""
 
-    rules: Annotated[dict[str, AlertRule], StoredIn(StageSpec, "rule")] = Field(
+    rules: dict[str, AlertRule] = Field(
         default={}, description="Alerts on the data in topics, by name. Each runs as the stage `alert-NAME`."
     )
 
@@ -95,7 +87,7 @@ class AppAlerts(Section):
 class Alerts(AppAlerts):
     """Controls when a condition raises an alert, and who is notified. Alerts are also recorded as events."""
 
-    to: Annotated[list[Text], one_or_many, StoredIn(AlertSettings, "to")] = Field(
+    to: Annotated[list[Text], one_or_many] = Field(
         default=[],
         description="A URL or a list of URLs that receive every alert, reminder and recovery: `https://HOST/PATH` for "
         "a webhook, or `smtp://USER:${secret:NAME}@HOST?to=ADDRESS` for mail. `${secret:NAME}` can hold a whole URL. "
@@ -103,17 +95,15 @@ class Alerts(AppAlerts):
         "`apprise:${secret:NAME}` sends to the Apprise URL in that secret. "
         "In a cluster, servers without this key use the destinations of the others.",
     )
-    routes: Annotated[list[NotificationRoute], StoredIn(AlertSettings, "routes")] = Field(
+    routes: list[NotificationRoute] = Field(
         default=[], description="Destinations that receive only some alerts. Every matching route applies."
     )
-    heartbeat: Annotated[Text | None, StoredIn(AlertSettings, "heartbeat")] = Field(
+    heartbeat: Text | None = Field(
         default=None,
         description="A URL that is requested periodically while the platform can do its work, so that an external "
         "monitor notices when the requests stop.",
     )
-    heartbeat_every: Annotated[Duration, StoredIn(AlertSettings, "heartbeat_every_s")] = Field(
-        default=60.0, description="Interval between heartbeats."
-    )
+    heartbeat_every: Duration = Field(default=60.0, description="Interval between heartbeats.")
     after: Duration = Field(
         default=30.0,
         description="How long a problem must last to raise an alert, so that planned restarts and brief failures raise "

@@ -5,7 +5,6 @@ from typing import Annotated
 from pydantic import Field
 
 from headworks.config.schema.field_types import Boolean, Constant, Duration, Size, Text
-from headworks.config.schema.history import Added
 from headworks.config.schema.section import Section, one_or_many
 
 
@@ -41,12 +40,12 @@ class Backup(Section):
     drill_directory: Constant = Field(
         default="", description="Where a drill stores its copy of the platform. Default: in the home."
     )
-    verify_per_day: Annotated[Size | None, Added("0.4.0")] = Field(
+    verify_per_day: Size | None = Field(
         default=None,
         description="How much stored data the daily verification reads. Missing and truncated files are found "
         "regardless of it. Default: 100GB for a directory, and 100MB for a remote repository.",
     )
-    append_only: Annotated[Boolean, Added("0.4.0")] = Field(
+    append_only: Boolean = Field(
         default=False,
         description="Never delete from the repository. Apply retention from a trusted machine with "
         "`hw backup --maintain KIT`.",

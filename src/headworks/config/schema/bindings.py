@@ -6,9 +6,7 @@ from pydantic import BeforeValidator, Field
 
 from headworks.config.reading.yaml_nodes import TypedText
 from headworks.config.schema.field_types import Boolean, Constant, Name
-from headworks.config.schema.history import StoredIn
 from headworks.config.schema.section import Section, scalar_as
-from headworks.model.recipes.provisions import Client
 
 
 class Bind(Section):
@@ -18,9 +16,7 @@ class Bind(Section):
 
     prefix: Constant = Field(default="", description="A prefix for the binding's environment variables: `OLD_`.")
     app: Name | None = Field(default=None, description="The app whose data the unit uses. Default: its own app.")
-    read_only: Annotated[Boolean, StoredIn(Client, "read_only")] = Field(
-        default=False, description="Allow the unit only to read. Requires `postgresql`."
-    )
+    read_only: Boolean = Field(default=False, description="Allow the unit only to read. Requires `postgresql`.")
 
 
 def _as_bindings(value: Any) -> Any:

@@ -6,7 +6,6 @@ from pydantic import BeforeValidator, Field
 
 from headworks.config.reading.yaml_nodes import TypedText
 from headworks.config.schema.field_types import Constant
-from headworks.config.schema.history import Added
 from headworks.config.schema.proxy import HttpProxy
 from headworks.config.schema.section import Section, one_or_many
 
@@ -43,7 +42,7 @@ class Console(Section):
         description="`HOST:PORT` to listen on. Default: 127.0.0.1 and a free port, chosen once.",
     )
     https: Annotated[
-        HttpProxy | None, BeforeValidator(_as_named, json_schema_input_type=Constant | HttpProxy | None), Added("0.4.0")
+        HttpProxy | None, BeforeValidator(_as_named, json_schema_input_type=Constant | HttpProxy | None)
     ] = Field(
         default=None,
         description="Serve the console over HTTPS under this host name, with an automatic certificate. Also accepts "

@@ -1,14 +1,12 @@
 """The keys of `dashboards:`. Read next: `config/building/dashboards.py`."""
 
-from typing import Annotated, Literal
+from typing import Literal
 
 from pydantic import Field
 
 from headworks.config.schema.field_types import Constant, Duration, Integer
-from headworks.config.schema.history import StoredIn
 from headworks.config.schema.label_selectors import LabelSelectors
 from headworks.config.schema.section import Section
-from headworks.model.history.dashboards import ComparedSpec, PanelSpec
 
 
 class ComparedField(Section):
@@ -20,12 +18,8 @@ class ComparedField(Section):
     labels: LabelSelectors = Field(default=[], description="Label selectors that the devices must match.")
     title: Constant = Field(default="", description="Name in the legend. Default: the field's name.")
     unit: Constant = Field(default="", description="Unit of measurement. If it differs, the right axis is used.")
-    node: Annotated[Constant, StoredIn(ComparedSpec, "node")] = Field(
-        default="", description="Node whose devices are shown, in a `per_node` topic."
-    )
-    lane: Annotated[Integer | None, StoredIn(ComparedSpec, "lane")] = Field(
-        default=None, description="Number of its lane. Default: the panel's."
-    )
+    node: Constant = Field(default="", description="Node whose devices are shown, in a `per_node` topic.")
+    lane: Integer | None = Field(default=None, description="Number of its lane. Default: the panel's.")
 
 
 class DashboardPanel(Section):
@@ -33,42 +27,36 @@ class DashboardPanel(Section):
 
     value: Constant = Field(default="", description="Field whose latest value is shown, such as `tank.level`.")
     trend: Constant = Field(default="", description="Field that is charted, with the thresholds of its alert rules.")
-    table: Annotated[Constant, StoredIn(PanelSpec, "table")] = Field(
-        default="", description="Report that is shown as a table, newest period first."
-    )
-    bars: Annotated[Constant, StoredIn(PanelSpec, "bars")] = Field(
-        default="", description="Report and measure that are shown as bars, such as `energy.kwh`."
-    )
+    table: Constant = Field(default="", description="Report that is shown as a table, newest period first.")
+    bars: Constant = Field(default="", description="Report and measure that are shown as bars, such as `energy.kwh`.")
     topic: Constant = Field(default="", description="Topic to read. Default: the dashboard's `topic`.")
     key: Constant = Field(default="", description="Glob pattern for the record keys, such as `pump-*`. Default: all.")
     title: Constant = Field(default="", description="Heading of the panel. Default: the field or report.")
     unit: Constant = Field(default="", description="Unit of measurement, such as `bar`.")
-    labels: Annotated[LabelSelectors, StoredIn(PanelSpec, "labels")] = Field(
+    labels: LabelSelectors = Field(
         default=[], description="Label selectors that the devices must match, such as `line=2`."
     )
-    decimals: Annotated[Integer | None, StoredIn(PanelSpec, "decimals")] = Field(
+    decimals: Integer | None = Field(
         default=None, description="Decimal places of a `value`, up to 10. Default: three or four significant digits."
     )
-    words: Annotated[list[Constant], StoredIn(PanelSpec, "words")] = Field(
+    words: list[Constant] = Field(
         default=[],
         description="Words for a `value` of false and true, such as `[stopped, running]`, or for the codes 0 to 63.",
     )
-    compare: Annotated[list[ComparedField], StoredIn(PanelSpec, "compare")] = Field(
-        default=[], description="Up to 31 further fields in a `trend`."
-    )
-    node: Annotated[Constant, StoredIn(PanelSpec, "node")] = Field(
+    compare: list[ComparedField] = Field(default=[], description="Up to 31 further fields in a `trend`.")
+    node: Constant = Field(
         default="", description="Node whose devices a `trend` shows, in a `per_node` topic. Default: all."
     )
-    lane: Annotated[Integer, StoredIn(PanelSpec, "lane")] = Field(
+    lane: Integer = Field(
         default=1, description="Lane of a `trend`, from 1 to 32. Lanes are stacked charts with the same time axis."
     )
-    overlay: Annotated[Literal["", "day", "week", "year"], StoredIn(PanelSpec, "overlay")] = Field(
+    overlay: Literal["", "day", "week", "year"] = Field(
         default="", description="Also draw a `trend` as it was a `day`, `week` or `year` earlier."
     )
-    per: Annotated[Constant, StoredIn(PanelSpec, "per")] = Field(
+    per: Constant = Field(
         default="", description="Period of each row of `table` or `bars`, such as `day`. Default: the report's."
     )
-    period: Annotated[Duration | None, StoredIn(PanelSpec, "period_s")] = Field(
+    period: Duration | None = Field(
         default=None, description="Time span of `table` or `bars`, from `1m` to `3660d`. Default: the report's."
     )
 

@@ -6,9 +6,7 @@ from pydantic import BeforeValidator, Field
 
 from headworks.config.reading.yaml_nodes import TypedText
 from headworks.config.schema.field_types import Boolean, Command, Constant, Duration, Size
-from headworks.config.schema.history import Added, StoredIn
 from headworks.config.schema.section import Section, one_or_many
-from headworks.model.specs import DataSpec
 
 EXCLUDES_MAX = 100
 
@@ -47,12 +45,12 @@ class Data(Section):
         description="The subdirectory of `${data_dir}` that holds this unit's data. Default: all of `${data_dir}`. "
         "Required with `dump` in a deployed app, whose units share `${data_dir}`.",
     )
-    size: Annotated[Size | None, Added("0.3.0")] = Field(
+    size: Size | None = Field(
         default=None,
         description="Make `${data_dir}` a [volume](../operations/volumes.md#limit-the-size-of-a-database) of this "
         "size, named `UNIT.data`. In a deployed app, use `volume` instead.",
     )
-    volume: Annotated[Constant, StoredIn(DataSpec, "volume")] = Field(
+    volume: Constant = Field(
         default="",
         description="The name of a volume that holds this unit's data, so that the other keys apply to that volume. "
         "In platform.yaml, `${data_dir}` is then its path.",
@@ -60,7 +58,6 @@ class Data(Section):
     snapshot: Annotated[
         DataSnapshot | None,
         BeforeValidator(_as_snapshot, json_schema_input_type=Literal["pause"] | DataSnapshot),
-        StoredIn(DataSpec, "snapshot"),
     ] = Field(
         default=None,
         description="Back up the directory at the same instant as the topics and other servers. `pause` suits a server "

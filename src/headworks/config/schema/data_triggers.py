@@ -8,7 +8,6 @@ from typing import Annotated
 from pydantic import Field
 
 from headworks.config.schema.field_types import Boolean, Constant, Duration, Integer, Size, one_of
-from headworks.config.schema.history import Added
 from headworks.config.schema.section import Section
 from headworks.model.scheduling.trigger_input import INPUT_ITEMS_MAX
 from headworks.model.scheduling.triggers import Mode
@@ -50,7 +49,7 @@ class DataTrigger(InputTrigger):
         default="",
         description='Only records that meet this condition: `value.temperature > 80 and headers.site == "n"`.',
     )
-    per_key: Annotated[Boolean, Added("0.3.0")] = Field(
+    per_key: Boolean = Field(
         default=False,
         description="With `absent`: start a run for each key that falls silent, or one run if all of them do.",
     )

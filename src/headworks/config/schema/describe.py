@@ -42,7 +42,6 @@ from headworks.config.schema.field_lookup import (
     union_members,
 )
 from headworks.config.schema.field_types import Duration, Lifetime, Percentage, Size
-from headworks.config.schema.history import history_of
 from headworks.config.schema.limits import UnitLimits
 from headworks.config.schema.outbound import OutboundConnections
 from headworks.config.schema.placement import ONLY_DEPLOYED, Access, Needs
@@ -342,8 +341,6 @@ def description(field: FieldInfo) -> str:
     """A field's description, with the version that added or deprecated it."""
     if replaced := replacement(field):
         return f"Replaced by `{replaced.by}` in {replaced.version}. {field.description}"
-    if history := history_of(field):
-        return f"{field.description} Since {history.version}."
     return f"{field.description}"
 
 

@@ -10,10 +10,8 @@ from typing import Annotated, Any, Literal, Union, get_args, get_origin
 
 from pydantic.fields import FieldInfo
 
-from headworks.config.schema.history import StoredIn, history_of
-from headworks.config.schema.platform import LATER, MISPLACED_KEYS, Application, Platform
+from headworks.config.schema.platform import LATER, MISPLACED_KEYS
 from headworks.config.schema.section import Section
-from headworks.config.schema.stages import Stage
 from headworks.config.schema.units import Class, Service, Task
 from headworks.deprecations import Replaced
 
@@ -83,16 +81,6 @@ def nested_keys(annotation: Any, prefix: str = "") -> Iterator[tuple[str, FieldI
             yield from nested_keys(field.annotation, f"{prefix}{key}.")
     for argument in get_args(annotation):
         yield from nested_keys(argument, prefix)
-
-
-def keys_by_spec_field() -> dict[str, str]:
-    """Map spec fields to the keys that are `StoredIn` them. The keys of units are relative to the unit."""
-    keys: dict[str, str] = {}
-    for section in (Stage, Task, Platform, Application):
-        for path, field in nested_keys(section):
-            if isinstance(history := history_of(field), StoredIn):
-                keys.setdefault(history.name, path)
-    return keys
 
 
 def is_later(section: type[Section], key: str) -> bool:

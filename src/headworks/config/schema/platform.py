@@ -33,7 +33,6 @@ from headworks.config.schema.field_types import (
     one_of,
     typed,
 )
-from headworks.config.schema.history import Added, StoredIn
 from headworks.config.schema.outbound import OutboundConnections
 from headworks.config.schema.reports import ReportSettings, Timetable
 from headworks.config.schema.section import Section, one_or_many
@@ -45,9 +44,7 @@ from headworks.config.schema.triggers import Blackouts, Calendars
 from headworks.config.schema.units import Class, EnvFiles, Service, Task
 from headworks.config.schema.upgrade import ReleaseSettings
 from headworks.config.schema.volumes import Volume
-from headworks.model.compatibility import Edition
 from headworks.model.limits import POOL_SLOTS_MAX
-from headworks.model.specs import PlatformSpec
 
 MISPLACED_KEYS = {  # hints for valid keys in the wrong file
     "app": "to declare a separate app, move this key to a file listed in `include:`",
@@ -118,10 +115,7 @@ def as_machine_health(value: Any) -> Any:
 class ConfigFile(Section):
     """Keys that are valid in both platform and app files."""
 
-    version: Annotated[Edition, typed] = Field(
-        default=1,
-        description="The [file version](file-versions.md), which selects the defaults. Use 2, which requires 0.5.0.",
-    )
+    version: Annotated[Literal[2], typed] = Field(default=2, description="Has no effect, and can be omitted.")
     include: Annotated[list[Text], one_or_many] = Field(
         default=[],
         description="Files to include, as paths or glob patterns such as `units/*.yaml`. The including file takes "
@@ -157,9 +151,7 @@ class ConfigFile(Section):
     )
     topics: dict[str, Topic] = Field(default={}, description="Topics that the platform creates and manages.")
     volumes: dict[str, Volume] = Field(default={}, description="Named storage, used as `${volume:NAME}`.")
-    alerts: Annotated[AppAlerts, Added("0.3.0")] = Field(
-        default=AppAlerts.defaults(), description="Alert rules on data."
-    )
+    alerts: AppAlerts = Field(default=AppAlerts.defaults(), description="Alert rules on data.")
 
 
 class Application(ConfigFile, ReleaseSettings):
@@ -185,16 +177,16 @@ class Platform(ConfigFile):
         description="Start the web console with the platform: `true`, `HOST:PORT`, or a map. Default: started on "
         "demand by `hw console`.",
     )
-    sql: Annotated[SqlEndpoint | None, StoredIn(PlatformSpec, "sql")] = Field(
+    sql: SqlEndpoint | None = Field(
         default=None, description="A read-only SQL endpoint for Grafana and other PostgreSQL clients. Default: off."
     )
-    dashboards: Annotated[dict[str, Dashboard], StoredIn(PlatformSpec, "dashboards")] = Field(
+    dashboards: dict[str, Dashboard] = Field(
         default={}, description="Up to 50 pages of values and trends in the web console."
     )
-    shifts: Annotated[Timetable, StoredIn(PlatformSpec, "shifts")] = Field(
+    shifts: Timetable = Field(
         default={}, description='The hours of up to 12 shifts, for reports: `{day: "06:00", night: "18:00"}`.'
     )
-    reports: Annotated[dict[str, ReportSettings], StoredIn(PlatformSpec, "reports")] = Field(
+    reports: dict[str, ReportSettings] = Field(
         default={}, description="Up to 100 tables of totals per shift, day or month."
     )
     shared_topics: Annotated[list[Text], one_or_many] = Field(
@@ -217,10 +209,8 @@ class Platform(ConfigFile):
     alerts: Alerts = Field(
         default=Alerts.defaults(), description="Alert destinations, delays and rules. An app file has only `rules`."
     )
-    backup: Annotated[Backup | None, Added("0.3.0")] = Field(
-        default=None, description="Off-site backups. Default: none."
-    )
-    outbound: Annotated[OutboundConnections, StoredIn(PlatformSpec, "outbound")] = Field(
+    backup: Backup | None = Field(default=None, description="Off-site backups. Default: none.")
+    outbound: OutboundConnections = Field(
         default=OutboundConnections.defaults(),
         description="The HTTP proxy and additional certificate authorities for this node's outbound connections.",
     )
@@ -229,7 +219,7 @@ class Platform(ConfigFile):
         description="Directory for the releases and data of deployed apps, such as `/srv/apps`. Default: `modules` in "
         "the platform's home.",
     )
-    commit_interval: Annotated[Duration | None, Added("0.3.0")] = Field(
+    commit_interval: Duration | None = Field(
         default=None,
         description="Time between the commits of stages that read devices or poll a URL, except webhooks, unless "
         "their target has `every`. Use `10s` on flash storage. Above `1s`, their records are also stored compressed. "

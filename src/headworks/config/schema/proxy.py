@@ -5,9 +5,8 @@ from typing import Annotated, Any
 from pydantic import BeforeValidator, Field, WithJsonSchema
 
 from headworks.config.schema.field_types import Boolean, Constant, Duration, Integer, Size, Text
-from headworks.config.schema.history import Added, StoredIn
 from headworks.config.schema.section import Section
-from headworks.model.supervision.proxy import BODY_BYTES_MAX, LETS_ENCRYPT, Acme, ServiceProxy
+from headworks.model.supervision.proxy import BODY_BYTES_MAX, LETS_ENCRYPT
 
 
 def _as_list(value: Any) -> Any:
@@ -22,13 +21,13 @@ class AcmeSettings(Section):
     )
     email: Constant = Field(default="", description="Contact address, registered when the account is created.")
     ca: Constant = Field(default="", description="PEM file that verifies the server of a private authority.")
-    profile: Annotated[Constant, StoredIn(Acme, "profile")] = Field(
+    profile: Constant = Field(
         default="", description="A certificate profile that the authority offers, such as `shortlived`."
     )
-    eab_key_id: Annotated[Constant, StoredIn(Acme, "eab_key_id")] = Field(
+    eab_key_id: Constant = Field(
         default="", description="The key ID for an authority that requires external account binding."
     )
-    eab_hmac_key: Annotated[Text, StoredIn(Acme, "eab_hmac_key")] = Field(
+    eab_hmac_key: Text = Field(
         default="", description="The HMAC key that belongs to `eab_key_id`, as `${secret:NAME}`."
     )
 
@@ -44,10 +43,8 @@ class HttpProxy(Section):
     name: Annotated[list[Constant], BeforeValidator(_as_list, json_schema_input_type=str | float | list[str])] = Field(
         default=[], description="Host names, such as `shop.example.com` or `*.example.com`."
     )
-    path: Annotated[Constant, StoredIn(ServiceProxy, "path")] = Field(
-        default="", description="Serve only this path prefix, such as `/api`. It is not stripped."
-    )
-    strict: Annotated[Boolean | None, StoredIn(ServiceProxy, "strict")] = Field(
+    path: Constant = Field(default="", description="Serve only this path prefix, such as `/api`. It is not stripped.")
+    strict: Boolean | None = Field(
         default=None, description="Return status 404 for unknown host names. Default: true if `listen` is omitted."
     )
     tls: Annotated[
@@ -59,10 +56,10 @@ class HttpProxy(Section):
         description="`auto` obtains and renews certificates by ACME. `true` uses the chain and key in the secret "
         "`NAME.pem`.",
     )
-    acme: Annotated[AcmeSettings | None, StoredIn(ServiceProxy, "acme")] = Field(
+    acme: AcmeSettings | None = Field(
         default=None, description="The authority for `tls: auto`. Default: Let's Encrypt."
     )
-    redirect: Annotated[Integer | None, StoredIn(ServiceProxy, "redirect_port")] = Field(
+    redirect: Integer | None = Field(
         default=None,
         ge=0,
         le=65535,
@@ -70,21 +67,17 @@ class HttpProxy(Section):
         "`tls: auto`.",
     )
     max_body: Size = Field(default=BODY_BYTES_MAX, description="Largest request body; larger ones get status 413.")
-    rate_limit: Annotated[Integer, StoredIn(ServiceProxy, "rate_limit")] = Field(
+    rate_limit: Integer = Field(
         default=0, ge=0, le=1_000_000, description="Requests per second from one client address. `0` means unlimited."
     )
-    log: Annotated[Boolean, StoredIn(ServiceProxy, "log")] = Field(
-        default=True, description="Log each request, for `hw logs NAME-requests`."
-    )
+    log: Boolean = Field(default=True, description="Log each request, for `hw logs NAME-requests`.")
     drain: Duration | None = Field(
         default=None,
         description="Time that an instance gets to finish its open requests before it is stopped. Default: 30s, or 5s "
         "with `data`, `exclusive` or `overlap: false`.",
     )
-    overlap: Annotated[Boolean | None, Added("0.3.0")] = Field(
+    overlap: Boolean | None = Field(
         default=None,
         description="Whether a new run starts before the old one stops. Default: false for a service that keeps files.",
     )
-    hold: Annotated[Duration, StoredIn(ServiceProxy, "hold_s")] = Field(
-        default=60.0, description="How long requests wait for the next run if runs do not overlap."
-    )
+    hold: Duration = Field(default=60.0, description="How long requests wait for the next run if runs do not overlap.")

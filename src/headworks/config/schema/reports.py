@@ -5,11 +5,9 @@ from typing import Annotated, Any, Literal
 from pydantic import BeforeValidator, Field
 
 from headworks.config.schema.field_types import Boolean, Constant, Duration, Integer, Lifetime, Number, Text
-from headworks.config.schema.history import Added, StoredIn
 from headworks.config.schema.label_selectors import LabelSelectors
 from headworks.config.schema.section import Section, one_or_many
 from headworks.config.schema.triggers import Texts
-from headworks.model.history.reports import MeasureSpec, ReportSpec, ShiftSpec
 from headworks.schedules.calendar import begins_with_date
 
 ANY = ""  # the date or band of a price that has none
@@ -18,16 +16,12 @@ ANY = ""  # the date or band of a price that has none
 class WeeklyHours(Section):
     """The hours of a shift, band or rule. For a shift, `"06:00"` is a `start` that lasts until the next such entry."""
 
-    days: Annotated[Texts, StoredIn(ShiftSpec, "days")] = Field(
-        default=[], description="Weekdays, dates or calendars on which it begins. Default: every day."
-    )
-    except_: Annotated[Texts, Added("0.6.0")] = Field(default=[], alias="except", description="Days to exclude.")
-    start: Annotated[Constant | None, Added("0.6.0")] = Field(
+    days: Texts = Field(default=[], description="Weekdays, dates or calendars on which it begins. Default: every day.")
+    except_: Texts = Field(default=[], alias="except", description="Days to exclude.")
+    start: Constant | None = Field(
         default=None, description="The time at which it begins. Default: it takes whole days."
     )
-    stop: Annotated[Constant | None, StoredIn(ShiftSpec, "length_minutes")] = Field(
-        default=None, description="The time at which it ends, which may be on the next day."
-    )
+    stop: Constant | None = Field(default=None, description="The time at which it ends, which may be on the next day.")
 
 
 def _as_hours(value: Any) -> Any:
@@ -70,26 +64,22 @@ class ReportMeasure(Section):
     last: Constant = Field(default="", description="The value at the end of the period.")
     sum: Constant = Field(default="", description="The sum of the readings.")
     count: Constant = Field(default="", description="The number of readings that are neither null nor false.")
-    peak: Annotated[Constant, Added("0.6.0")] = Field(
+    peak: Constant = Field(
         default="", description="The highest mean of a rate `over` an interval, or the highest rate of another measure."
     )
-    cost: Annotated[Constant, Added("0.6.0")] = Field(
+    cost: Constant = Field(
         default="", description="The name of another measure, which is multiplied by the `price` of its time."
     )
-    formula: Annotated[Constant, Added("0.6.0")] = Field(
-        default="", description="Arithmetic on the measures above it, such as `kwh / tonnes`."
-    )
-    previous: Annotated[Constant, Added("0.6.0")] = Field(
+    formula: Constant = Field(default="", description="Arithmetic on the measures above it, such as `kwh / tonnes`.")
+    previous: Constant = Field(
         default="", description="The name of a measure above it, whose value in the previous period is shown."
     )
-    previous_year: Annotated[Constant, Added("0.6.0")] = Field(
+    previous_year: Constant = Field(
         default="", description="Like `previous`, for the same period of the previous year."
     )
     key: Constant = Field(default="", description="Glob pattern for the keys that have this measure. Default: all.")
     hold: Lifetime | None = Field(default=None, description="Overrides the report's `hold`.")
-    title: Annotated[Constant, StoredIn(MeasureSpec, "title")] = Field(
-        default="", description="Heading in summaries and the console. Default: from its name."
-    )
+    title: Constant = Field(default="", description="Heading in summaries and the console. Default: from its name.")
     unit: Constant = Field(default="", description="Unit of measurement of the result, such as `kWh`.")
     decimals: Integer | None = Field(
         default=None, description="Decimal places to display, up to 10. Default: by the size of the values."
@@ -100,19 +90,19 @@ class ReportMeasure(Section):
     resets: Boolean = Field(default=False, description="The counter is reset to zero in normal operation.")
     rollover: Number | None = Field(default=None, description="The value at which the counter wraps to zero.")
     max_rate: Number | None = Field(default=None, description="The counter's largest plausible increase per second.")
-    interval: Annotated[Duration, StoredIn(MeasureSpec, "interval_s")] = Field(
+    interval: Duration = Field(
         default=0.0, description="Each reading of a `sum` is the total of an interval of this length."
     )
-    stamped: Annotated[Literal["start", "end"], StoredIn(MeasureSpec, "stamped")] = Field(
+    stamped: Literal["start", "end"] = Field(
         default="start", description="Whether the time of such a total is the start or the end of its interval."
     )
-    over: Annotated[Duration, StoredIn(MeasureSpec, "peak_s")] = Field(
+    over: Duration = Field(
         default=0.0, description="The interval of a `peak`: minutes that divide a day, such as `15m`."
     )
-    price: Annotated[_Prices, StoredIn(MeasureSpec, "prices")] = Field(
+    price: _Prices = Field(
         default={}, description="Of a `cost`: a number, a number for each band, or either by the date it applies from."
     )
-    total: Annotated[Literal["sum", "formula"] | None, StoredIn(MeasureSpec, "total")] = Field(
+    total: Literal["sum", "formula"] | None = Field(
         default=None, description="The total of a `formula`: the `sum` of its rows, or the `formula` of the totals."
     )
 
@@ -140,14 +130,14 @@ class ReportSettings(Section):
         description="How long a value lasts without a further reading: a few intervals of a polled device, or "
         "`forever` for one that reports only changes. Default: by the kind of each signal.",
     )
-    bands: Annotated[Timetable, StoredIn(ReportSpec, "bands")] = Field(
+    bands: Timetable = Field(
         default={}, description="Up to 12 time bands, such as those of a tariff. They are written like `shifts`."
     )
     measures: dict[str, ReportMeasure] = Field(description="Up to 20 columns, by name.")
-    compare: Annotated[Literal["previous", "previous_year", "none"], StoredIn(ReportSpec, "compare")] = Field(
+    compare: Literal["previous", "previous_year", "none"] = Field(
         default="previous", description="The range with which the summary of the workbook and the mail is compared."
     )
-    lookup: Annotated[dict[str, Constant], StoredIn(ReportSpec, "lookups")] = Field(
+    lookup: dict[str, Constant] = Field(
         default={}, description="Up to 5 further tables for `sql`, by name, such as `csv:roster.csv`."
     )
     sql: Constant = Field(default="", description="A SELECT statement that transforms the table `cells`.")

@@ -9,13 +9,11 @@ from typing import Annotated
 from pydantic import Field
 
 from headworks.config.schema.field_types import Boolean, Command, Constant, Duration, Size, Text, one_of
-from headworks.config.schema.history import Added, StoredIn
 from headworks.config.schema.section import Section, one_or_many
 from headworks.config.schema.units import Service
 from headworks.connector_api.declaration import Connector
 from headworks.connector_api.registry import SOURCES, TARGETS
-from headworks.model.specs import UnitSpec
-from headworks.model.stage.specs import UPSTREAM_TIMEOUT_S, LateRecords, PayloadFormat, StageSpec, Start, StateSpec
+from headworks.model.stage.specs import UPSTREAM_TIMEOUT_S, LateRecords, PayloadFormat, Start, StateSpec
 
 
 def _address_forms(connectors: Mapping[str, Connector]) -> str:
@@ -34,7 +32,7 @@ class StageState(Section):
         default=StateSpec().size_bytes_max,
         description="The memory for the state of each target. At this limit, the stage waits and raises an alert.",
     )
-    late: Annotated[LateRecords, one_of, StoredIn(StateSpec, "late")] = Field(
+    late: Annotated[LateRecords, one_of] = Field(
         default="process",
         description="`skip` counts a record that is older than the newest of its key as late, and does not run the "
         "query on it. `process` takes records in the order of arrival.",
@@ -61,30 +59,30 @@ class Stage(Service):
         "`room: $topic.1` or `time: Time zone=Europe/Berlin`. A value that does not fit its type becomes null and is "
         "reported. For Modbus they are registers, such as `level: holding 0 int16 * 0.01`, and for OPC UA nodes.",
     )
-    hosts: Annotated[list[Text], one_or_many, StoredIn(StageSpec, "devices")] = Field(
+    hosts: Annotated[list[Text], one_or_many] = Field(
         default=[],
         description="The devices that the host `*` stands for: a list of `NAME=HOST:PORT/UNIT`, or a file such as "
         "`csv:meters.csv` with the columns `name`, `host`, `port` and `unit_id`. Further columns become fields.",
     )
-    tags: Annotated[Text | None, StoredIn(StageSpec, "tags")] = Field(
+    tags: Text | None = Field(
         default=None,
         description="A file such as `csv:tags.csv` or `xlsx:tags.xlsx` with registers or nodes, besides `fields`.",
     )
-    units: Annotated[dict[str, Text], StoredIn(StageSpec, "units")] = Field(
+    units: dict[str, Text] = Field(
         default={},
         description="The units of measurement that the console shows for a live source, by field, such as `watts: W`.",
     )
-    device_interval: Annotated[Constant | None, StoredIn(StageSpec, "device_interval_s")] = Field(
+    device_interval: Constant | None = Field(
         default=None,
         description="How often each device of a live source reports, such as `5m`. One that is overdue is stale and "
         "raises an alert. `changes` means that silence is normal. Default: the polling interval, or a learned one.",
     )
-    format: Annotated[PayloadFormat | None, one_of, Added("0.3.0")] = Field(
+    format: Annotated[PayloadFormat | None, one_of] = Field(
         default=None,
         description="The format of the source's payloads: `json`, which includes plain values and is the default with "
         "`fields`; `text`; `form` for `a=1&b=2`; or `influx` for InfluxDB line protocol.",
     )
-    raw: Annotated[Text | None, StoredIn(StageSpec, "raw")] = Field(
+    raw: Text | None = Field(
         default=None,
         description="A declared topic that keeps the unchanged payloads of an MQTT or HTTP source, so that "
         "`hw stage recompute` can apply corrected `fields` to them.",
@@ -94,12 +92,12 @@ class Stage(Service):
         description="A SQLite SELECT statement that transforms each record, such as `select * from records where "
         "quality = 'good'`. The columns are `key`, `time`, `headers` and the fields of the value.",
     )
-    lookup: Annotated[dict[str, Text], StoredIn(StageSpec, "lookups")] = Field(
+    lookup: dict[str, Text] = Field(
         default={},
         description="Further tables for `sql`, by name: a database table such as `service:db?table=sites`, a file such "
         "as `csv:sites.csv`, or a compacted topic. They are refreshed while the stage runs.",
     )
-    state: Annotated[StageState | None, StoredIn(StageSpec, "state")] = Field(
+    state: StageState | None = Field(
         default=None, description="Expiry and size of the state behind `previous.NAME` and `last_output.NAME` in `sql`."
     )
     command: Command | None = Field(
@@ -120,12 +118,12 @@ class Stage(Service):
     late: Duration = Field(
         default=0.0, description="How long a window waits for late records. Also the wait of `latest`, by default `5s`."
     )
-    upstream_timeout: Annotated[Duration, StoredIn(StageSpec, "upstream_timeout_s")] = Field(
+    upstream_timeout: Duration = Field(
         default=UPSTREAM_TIMEOUT_S,
         description="How long a window waits for an offline edge node, or another unresponsive upstream stage, while "
         "the others deliver. `late` is added to it.",
     )
-    max_delay: Annotated[Duration | None, StoredIn(UnitSpec, "max_delay_s")] = Field(
+    max_delay: Duration | None = Field(
         default=None,
         description="How long records may wait before the stage counts as unhealthy and raises an alert, for example "
         "`12h` for an uplink that is offline at night. By default, an unavailable source or target counts at once, "
@@ -134,7 +132,7 @@ class Stage(Service):
     bypass: Boolean = Field(
         default=False, description="Pass records through without applying `sql`, `command` or `plugin`."
     )
-    own_process: Annotated[Boolean, StoredIn(UnitSpec, "own_process")] = Field(
+    own_process: Boolean = Field(
         default=False,
         description="Run the stage in its own process instead of the shared worker, so that it can use another CPU "
         "core. This takes at least 17 MB.",

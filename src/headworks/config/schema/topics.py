@@ -8,10 +8,8 @@ from typing import Annotated, Literal
 from pydantic import BeforeValidator, Field
 
 from headworks.config.schema.field_types import Boolean, Constant, Duration, Integer, Lifetime, Size, one_of
-from headworks.config.schema.history import StoredIn
 from headworks.config.schema.label_selectors import LabelNames
 from headworks.config.schema.section import Section, number_or_many, scalar_as
-from headworks.model.specs import TopicSpec
 
 
 class Retention(Section):
@@ -99,12 +97,12 @@ class Topic(Section):
     backoff: Duration = Field(
         default=1.0, description="Delay before the second attempt. It doubles with each further attempt."
     )
-    device_labels: Annotated[LabelNames, StoredIn(TopicSpec, "device_labels")] = Field(
+    device_labels: LabelNames = Field(
         default=[],
         description="The fields of its records that are labels of their devices, such as `[line, site]`. The further "
         "columns of a device list are always labels.",
     )
-    per_node: Annotated[Boolean, StoredIn(TopicSpec, "per_node")] = Field(
+    per_node: Boolean = Field(
         default=False,
         description="Each edge node has its own keys, so rules and reports treat the same key from two nodes as two "
         "devices.",

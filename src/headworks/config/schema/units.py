@@ -29,7 +29,6 @@ from headworks.config.schema.field_types import (
     Umask,
     one_of,
 )
-from headworks.config.schema.history import Added, StoredIn
 from headworks.config.schema.limits import UnitLimits
 from headworks.config.schema.placement import Access, Needs, Nodes
 from headworks.config.schema.proxy import HttpProxy
@@ -38,8 +37,7 @@ from headworks.config.schema.triggers import Condition, Hours, Texts, Trigger, a
 from headworks.config.schema.upgrade import Upgrade
 from headworks.deprecations import UNIT_KEYS
 from headworks.model.scheduling.triggers import Condition as AnyCondition
-from headworks.model.specs import Follow, RestartPolicy, UnitSpec
-from headworks.model.supervision.containers import Container
+from headworks.model.specs import Follow, RestartPolicy
 
 OneTrigger = Literal["on-start", "on-apply", "manual"] | Trigger
 
@@ -183,7 +181,7 @@ class Logs(Section):
         description="Maximum size of output waiting to be processed. Beyond it, the oldest output is dropped and the "
         "loss is counted.",
     )
-    file: Annotated[Text | None, StoredIn(UnitSpec, "log_file")] = Field(
+    file: Text | None = Field(
         default=None,
         description="File to which each run also appends its output, such as `logs/ems-${run_date}.log`. It is not "
         "redacted, rotated or deleted.",
@@ -265,17 +263,15 @@ class Unit(Section):
     mounts: Mounts = Field(
         default={}, description='With `image`: up to 64 host paths by mount point, such as `{/data: "${data_dir}"}`.'
     )
-    port: Annotated[Constant | None, StoredIn(Container, "port")] = Field(
+    port: Constant | None = Field(
         default=None,
         description="With `image`: the port that the container listens on, in a private network. `proxy` and `publish` "
         'forward to it; without them, `"8080:80"` forwards 127.0.0.1:8080 to port 80.',
     )
-    devices: Annotated[list[Constant], StoredIn(Container, "devices")] = Field(
+    devices: list[Constant] = Field(
         default=[], description="With `image`: up to 64 host devices, as `/dev/ttyUSB0` or `HOST_PATH:CONTAINER_PATH`."
     )
-    shm_size: Annotated[Size | None, StoredIn(Container, "shm_bytes")] = Field(
-        default=None, description="With `image`: the size of /dev/shm. Default: 64 MB."
-    )
+    shm_size: Size | None = Field(default=None, description="With `image`: the size of /dev/shm. Default: 64 MB.")
     use: Constant | None = Field(
         default=None,
         description="A [recipe](../databases/services.md) that defines this unit: a name such as `postgresql`, "
@@ -286,16 +282,16 @@ class Unit(Section):
         description="With `use`: the nodes that each run a member of this "
         "[replicated service](../clusters/replicated-services.md).",
     )
-    version: Annotated[Constant | None, Added("0.3.0")] = Field(
+    version: Constant | None = Field(
         default=None, description="With `use`: the server's major version. Default: the machine's, or the recipe's."
     )
-    extensions: Annotated[list[Constant], one_or_many, Added("0.3.0")] = Field(
+    extensions: Annotated[list[Constant], one_or_many] = Field(
         default=[], description="With `use: postgresql`: extensions to create in each app's database: `[vector]`."
     )
-    settings: Annotated[dict[str, Constant], Added("0.3.0")] = Field(
+    settings: dict[str, Constant] = Field(
         default={}, description="With `use: postgresql`: server parameters, such as `{timezone: Europe/Berlin}`."
     )
-    locale: Annotated[Constant | None, Added("0.3.0")] = Field(
+    locale: Constant | None = Field(
         default=None,
         description="With `use: postgresql`: the ICU locale by which new databases sort, such as `de-DE`. Default: by "
         "code point.",
@@ -366,16 +362,14 @@ class Unit(Section):
         default=UnitLimits.defaults(), description="Limits for memory, CPUs, processes, open files and more."
     )
     nice: Integer | None = Field(default=None, ge=-20, le=19, description="Scheduling priority: 19 is the lowest.")
-    cpu_affinity: Annotated[Cpus, Added("0.3.0")] = Field(
-        default=(), description="The CPUs to run on, such as `0-3`. Default: all."
-    )
+    cpu_affinity: Cpus = Field(default=(), description="The CPUs to run on, such as `0-3`. Default: all.")
     cpus: Annotated[Cpus, UNIT_KEYS["cpus"]] = Field(default=(), description="For a quota, use `limits.cpus`.")
     stdin: Annotated[Literal["null", "fifo"], one_of] = Field(
         default="null",
         description="`fifo` connects stdin to the named pipe `runtime/units/APP/UNIT/NUMBER/stdio/stdin` in the home, "
         "so that other programs can write to it.",
     )
-    incident_log: Annotated[Text | None, StoredIn(UnitSpec, "incident_log")] = Field(
+    incident_log: Text | None = Field(
         default=None,
         description="A regular expression. A matching line of output is recorded as an incident, which raises an alert "
         "and lasts until it is acknowledged. Use it for programs that report lost data only in their log.",

@@ -10,9 +10,7 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from headworks.config.schema.field_types import Boolean, Command, Commands, Constant, Duration, Integer, Text, one_of
-from headworks.config.schema.history import Added, StoredIn
 from headworks.config.schema.section import Section, one_or_many
-from headworks.model import specs
 
 
 class SmokeTest(Section):
@@ -90,10 +88,10 @@ class Upgrade(Section):
         description="Action when the update fails. `pause` waits for `hw upgrade APP --resume` or `--cancel` instead "
         "of rolling back.",
     )
-    require_readings: Annotated[Boolean | None, StoredIn(specs.Upgrade, "require_readings")] = Field(
+    require_readings: Boolean | None = Field(
         default=None,
-        description="For a stage with a live source: if `true`, a release fails if the source loses its good readings. "
-        "`false` skips the check. Default: `true` in version 2, and a warning in version 1.",
+        description="For a stage with a live source: a release fails if the source loses its good readings. "
+        "`false` skips the check. Default: `true`.",
     )
 
 
@@ -120,7 +118,7 @@ class ReleaseSettings(Section):
         description="Files and directories (`uploads/`) that persist across releases. Each is a symlink into "
         "`${data_dir}`; the source's own content at that path is omitted.",
     )
-    skip_ignored: Annotated[Boolean | None, Added("0.3.0")] = Field(
+    skip_ignored: Boolean | None = Field(
         default=None,
         description="Whether `hw deploy DIRECTORY` omits the files that Git ignores, such as `.env`. Default: they are "
         "deployed, with a warning. Only in app.yaml itself.",

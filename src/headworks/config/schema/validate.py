@@ -198,11 +198,11 @@ def _wrong_value(error: Any, node: Node, annotation: Any) -> tuple[str, str]:
         words = choices(annotation)
         if isinstance(node, ScalarNode) and node.quoted and text in words:
             return f"expected a number, got the string `{text}`", "remove the quotes"
+        if error["loc"] == ("version",) and text == "1":
+            changes = "write `//` for each `/` that must truncate, and see the upgrade steps of 0.7.0 in the changelog"
+            return "`version: 1` is no longer supported", f"remove this line; {changes}"
         if error["loc"] == ("version",) and text.isdecimal():
-            return (
-                f"unknown file version `{text}`",
-                f"use {' or '.join(words)}; a later version needs a newer Headworks",
-            )
+            return f"unknown file version `{text}`", "remove this line; a file needs no `version`"
         suggestion = translate_choice(node, words)
         if not isinstance(node, ScalarNode):
             likely = f"write `{as_text(str(error['loc'][-1]))}: {suggestion}`\n" if suggestion else ""

@@ -15,7 +15,6 @@ type_names.py     the option `types`
 names.py          turns labels into field names
 dates.py          the columns `valid_from` and `valid_until`
 findings.py       collects and groups errors and warnings
-literal.py        the stricter reading whose results `version: 1` preserves
 
 `device_lists.py` packs the rows into a stage's spec, and `node_lists.py` selects those of one node.
 """

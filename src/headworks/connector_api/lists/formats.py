@@ -89,7 +89,6 @@ class ListFormat:
     exports: tuple[Export, ...] = ()
     # By the name of a format in `file_formats.py`, the reader of a file that is no table with a header.
     readers: Mapping[str, Callable[[bytes, Address], tuple[Sheet, Export]]] = field(default_factory=dict)
-    released_synonyms: Mapping[str, str] | None = None  # only for a format of 0.4.0; see `literal.py`
 
 
 @dataclass(frozen=True, kw_only=True)

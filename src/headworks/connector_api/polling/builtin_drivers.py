@@ -29,7 +29,6 @@ class DocumentedOption(DriverOption):
     """An option with its row in the reference."""
 
     meaning: str
-    since: str = ""  # like `Option.since`
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -38,7 +37,6 @@ class BuiltinDriver:
 
     name: str
     title: str
-    since: str
     default_port: int
     options: Mapping[str, DocumentedOption]
     point: Callable[[str], Point[Any]]  # like `Driver.point`
@@ -47,9 +45,9 @@ class BuiltinDriver:
     def source(self, constructor: str) -> Connector:
         """Use `_replace` for further properties."""
         form = f"{self.name}://HOST"
-        scheme = Scheme(self.name, self.title, self._parse, extra=self.name, form=form, since=self.since)
+        scheme = Scheme(self.name, self.title, self._parse, extra=self.name, form=form)
         options = {
-            name: Option(partial(self._check_option, name), option.meaning, _default_text(option), option.since)
+            name: Option(partial(self._check_option, name), option.meaning, _default_text(option))
             for name, option in self.options.items()
         }
         hosts = replace(
@@ -142,7 +140,7 @@ def _text_encoding(text: str) -> str:
 
 ENCODING = DocumentedOption(_text_encoding, "cp1252", meaning="The code page of strings, such as `gbk` or `utf-8`")
 ACCEPT_STOPPED = DocumentedOption(
-    partial(one_of, ("stopped",)), meaning="`stopped` stores values in any operating mode", since="0.6.0"
+    partial(one_of, ("stopped",)), meaning="`stopped` stores values in any operating mode"
 )
 RESPONSE_TIMEOUT = replace(
     POLLER_OPTIONS["timeout"], meaning="The wait for a connection, and for each response, up to `1m`"

@@ -15,7 +15,6 @@ from headworks.model.stage.specs import Address
 _SOURCE = BuiltinDriver(
     name="bacnet",
     title="BACnet/IP",
-    since="0.5.0",
     default_port=PORT,
     options=DRIVER_OPTIONS,
     point=parse_point,

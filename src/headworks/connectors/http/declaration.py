@@ -269,22 +269,19 @@ _INFLUX_OPTIONS: dict[str, OptionCheck] = {
     "format": Option(
         _matching("influx", "`format` must be influx", "omit it to send JSON"),
         "`influx` sends [line protocol](#write-to-influxdb), and enables the next five options",
-        since="0.5.0",
     ),
     "measurement": Option(
         _matching(r"\w[\w ./:-]{0,199}", "`measurement` must be 1 to 200 letters, digits, spaces or any of _ . / : -"),
         "The measurement of all points",
         "the field `measurement`, or the topic",
-        since="0.5.0",
     ),
-    "tags": Option(_FIELD_LIST, "Fields to send as tags, separated by commas", since="0.5.0"),
-    "integers": Option(_FIELD_LIST, "Fields to send as integers", since="0.5.0"),
-    "omit": Option(_FIELD_LIST, "Fields to leave out. `key` omits that tag", since="0.5.0"),
+    "tags": Option(_FIELD_LIST, "Fields to send as tags, separated by commas"),
+    "integers": Option(_FIELD_LIST, "Fields to send as integers"),
+    "omit": Option(_FIELD_LIST, "Fields to leave out. `key` omits that tag"),
     "duplicates": Option(
         choice("duplicates", "replace", "keep"),
         "For points with equal tags and time. `keep` adds less than a millisecond to all times",
         "`replace`, with a warning",
-        since="0.5.0",
     ),
 }
 _TARGET_OPTIONS: dict[str, OptionCheck] = {

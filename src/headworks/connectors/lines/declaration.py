@@ -26,7 +26,6 @@ from headworks.connector_api.servers import server_problem
 from headworks.connectors.lines.patterns import LinePattern
 from headworks.model.stage.specs import Address
 
-SINCE = "0.6.0"
 COLUMNS_MAX = 1000
 CSV_OPTIONS = ("columns", "delimiter", "header_line", "data_line")
 _ASCII = "\r\n ,09AZaz"
@@ -173,7 +172,7 @@ _INSTRUMENT_OPTIONS = {
     ),
 }
 _POLLED_FILE = Connector(
-    Scheme("file", "files", _parse_file, form="file:PATTERN", since=SINCE),
+    Scheme("file", "files", _parse_file, form="file:PATTERN"),
     "headworks.connectors.lines.runtime.poller:FilePoller",
     _FILE_OPTIONS,
     _validate_file,
@@ -191,7 +190,7 @@ FILE = _POLLED_FILE._replace(
     variant=("every", _POLLED_FILE),
 )
 TCP = _POLLED_FILE._replace(
-    scheme=Scheme("tcp", "lines over TCP", _parse_tcp, form="tcp://HOST:PORT", since=SINCE),
+    scheme=Scheme("tcp", "lines over TCP", _parse_tcp, form="tcp://HOST:PORT"),
     constructor="headworks.connectors.lines.runtime.instrument:InstrumentSource",
     options=_INSTRUMENT_OPTIONS,
     validate=_validate_tcp,
@@ -199,7 +198,7 @@ TCP = _POLLED_FILE._replace(
     complete_address=str,
 )
 SERIAL = TCP._replace(
-    scheme=Scheme("serial", "a serial port", _parse_serial, extra="serial", form="serial:PORT", since=SINCE),
+    scheme=Scheme("serial", "a serial port", _parse_serial, extra="serial", form="serial:PORT"),
     options=_INSTRUMENT_OPTIONS | SERIAL_OPTIONS,
     validate=_validate_instrument,
 )

@@ -39,7 +39,6 @@ def _parse_route(text: str) -> tuple[tuple[int, int | str], ...]:
 LOGIX = BuiltinDriver(
     name="logix",
     title="Rockwell Logix",
-    since="0.5.0",
     default_port=44818,
     options={
         "slot": DocumentedOption(

@@ -140,7 +140,6 @@ SOURCE = polled_source(
     _check_fields,
 )._replace(
     options={**_OPTIONS, **SERIAL_OPTIONS},
-    fields_since="0.2.0",
     more_extras=lambda address: ("serial",) if is_serial(address) else (),
     hosts=HOSTS,
     tags=TAGS,

@@ -152,12 +152,8 @@ def _source(scheme: Scheme) -> Connector:
             **_OPTIONS,
             "also": Option(any_text, "For a source, further filters, separated by commas"),
             "broker_queue": Option(_check_broker_queue, "For a source, the broker's queue limit in messages"),
-            "format": Option(
-                choice("format", "sparkplug"), "For a source, `sparkplug` decodes Sparkplug B", since="0.6.0"
-            ),
-            "rebirth": Option(
-                choice("rebirth", "true", "false"), "For Sparkplug, request missing births", "`false`", since="0.6.0"
-            ),
+            "format": Option(choice("format", "sparkplug"), "For a source, `sparkplug` decodes Sparkplug B"),
+            "rebirth": Option(choice("rebirth", "true", "false"), "For Sparkplug, request missing births", "`false`"),
         },
         _validate_source,
         guarantee="at least once for QoS 1 and 2, within the MQTT broker's queue limit",

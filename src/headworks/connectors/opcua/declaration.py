@@ -98,18 +98,16 @@ SOURCE = Connector(
             partial(_check_interval, "1m"), "The sampling and publishing interval, from `10ms` to `1m`", "`1s`"
         ),
         "namespace": Option(any_text, "The namespace URI of node ids without `ns=` or `nsu=`", "namespace 0"),
-        "subtree": Option(_check_node_id, "Read all variables below this node, instead of `fields`", since="0.4.0"),
+        "subtree": Option(_check_node_id, "Read all variables below this node, instead of `fields`"),
         "sample": Option(
             partial(_check_interval, "1d"),
             "Store rows of the latest values at this interval, up to `1d`",
             "each change",
-            since="0.4.0",
         ),
         "backfill": Option(
             partial(_check_interval, "30d"),
             "Fill outages from the server's history, back to this age of up to `30d`",
             "none",
-            since="0.6.0",
         ),
         "browse": Option(
             _check_node_id, "The node below which `hw init --from` and `hw stage try` list variables", "`Objects`"

@@ -48,7 +48,6 @@ TAGS = TagsFormat(
     columns=(*NODE_COLUMNS, "unit", "device"),
     required=NODE_COLUMNS,
     titles={"node": "node_id address opc_ua_node_id opc_ua_node opc_node item_id"},
-    released_synonyms={"node_id": "node", "nodeid": "node", "factor": "scale"},
     has_free_names=True,
     translate=_variable,
     definition="node",

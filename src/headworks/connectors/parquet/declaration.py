@@ -49,11 +49,10 @@ DIRECTORY = Connector(
     "headworks.connectors.parquet.runtime.target:create_target",
     {
         "every": interval,
-        "merge": Option(choice("merge", "daily"), "`daily` merges the files of each UTC day", since="0.4.0"),
+        "merge": Option(choice("merge", "daily"), "`daily` merges the files of each UTC day"),
         "numbers": Option(
             choice("numbers", "decimal"),
             "`decimal` stores doubles as DECIMAL in merged files where that is exact, which makes them smaller",
-            since="0.6.0",
         ),
         "retention": s3.OPTIONS["retention"],
     },

@@ -65,7 +65,7 @@ OPTIONS: dict[str, OptionCheck] = {
     "region": Option(_region, "Region for request signing", "`us-east-1`"),
     "every": Option(interval, "Interval between commits. A commit also follows 200,000 records or 64 MiB", "`1h`"),
     "partition": Option(_partition, "`date` writes to `date=YYYY-MM-DD/`, by the UTC date of each record's timestamp"),
-    "retention": Option(check_retention, "Delete files whose newest record is older than this", since="0.4.0"),
+    "retention": Option(check_retention, "Delete files whose newest record is older than this"),
     "ca": Option(file_name, "PEM file with an additional trusted CA"),
     "session_token": Option(_session_token, "The token of a temporary key"),
     "credentials": Option(_credentials, "`aws` replaces `KEY:SECRET@` with the credential chain"),

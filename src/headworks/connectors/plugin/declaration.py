@@ -53,6 +53,6 @@ def _check_fields(_address: Address, fields: Mapping[str, str]) -> Iterator[Fiel
             yield FieldProblem(name, message, hint)
 
 
-_SCHEME = Scheme("plugin", "a driver", _parse, form="plugin:DRIVER://HOST", since="0.5.0")
+_SCHEME = Scheme("plugin", "a driver", _parse, form="plugin:DRIVER://HOST")
 _SOURCE = polled_source(_SCHEME, "headworks.connectors.plugin.runtime.source:PluginSource", _validate, _check_fields)
 SOURCES = (_SOURCE._replace(hosts=hosts_format("plugin:DRIVER://*"), driver_plugin=driver_name),)

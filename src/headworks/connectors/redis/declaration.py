@@ -128,7 +128,6 @@ def _scheme(protocol: str, suffix: str, query: str) -> Scheme:
         partial(_parse, protocol),
         extra="redis",
         form=f"{PLAIN}{suffix}://HOST?{query}",
-        since="0.6.0",
         is_encrypted=protocol == ENCRYPTED,
         plain_server=_plain_server,
     )

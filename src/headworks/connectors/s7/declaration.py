@@ -23,7 +23,6 @@ CONNECTION_TYPES = ("pg", "op", "basic")  # numbered from 1 in the protocol
 S7 = BuiltinDriver(
     name="s7",
     title="Siemens S7",
-    since="0.5.0",
     default_port=102,
     options={
         "rack": DocumentedOption(partial(integer_up_to, 7), 0, per_device=True, meaning="The rack of the CPU"),
@@ -39,7 +38,6 @@ S7 = BuiltinDriver(
             partial(one_of, ("poll", "response")),
             "poll",
             meaning="`response` applies `timeout` to each request of a poll, as many tags or a slow link need",
-            since="0.6.0",
         ),
     },
     point=parse_point,

@@ -137,7 +137,7 @@ def accepted_acknowledgements(
         else:
             is_original = split_node(item.about)[1] == sender  # which may be much older than its copy here
             began_at = alert.observed_at - SKEW_S * alert.problem.shared
-            if (occurrence := alert.problem.occurrence) and occurrence.rearms and item.at < occurrence.at:
+            if (occurrence := alert.problem.occurrence) and item.at < occurrence.at:
                 continue
             is_current = item.at >= alert.resumed_at and (is_original or item.at >= began_at)
         if is_current:

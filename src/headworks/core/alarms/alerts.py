@@ -4,7 +4,7 @@ A problem must persist for `alerts: {after: …}`, so neither a planned restart 
 raises an alert. A unit that will not be retried alerts at once (`failed_after`), since waiting changes nothing. An
 alert resolves after a healthy period of `after`, so a flapping unit raises only one.
 
-A further violation of a rule continues its open alert. In `version: 2` it also withdraws the acknowledgement at once,
+A further violation of a rule continues its open alert. It also withdraws the acknowledgement at once,
 and is sent when `after` has passed since the last message.
 
 A silenced alert, and one that belongs to the group of a flood, is *quiet*: it is listed and can be acknowledged, but

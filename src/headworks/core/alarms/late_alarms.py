@@ -85,8 +85,7 @@ def _condition(episodes: Sequence[Episode], current: Mapping[str, Condition], zo
     latest = max(episodes, key=lambda episode: episode.serial)
     if (condition := current.get(latest.about)) is not None:
         text = _with_periods(condition.text, "earlier, while the node was offline,", episodes, zone)
-        occurrence = condition.occurrence and replace(condition.occurrence, rearms=True)
-        return replace(condition, text=text, occurrence=occurrence, items=condition.items + _items(latest))
+        return replace(condition, text=text, items=condition.items + _items(latest))
     return Condition(
         latest.about,
         _with_periods(latest.text, "reported late, it has ended and lasted", episodes, zone),
@@ -94,7 +93,7 @@ def _condition(episodes: Sequence[Episode], current: Mapping[str, Condition], zo
         kind=Kind.RULE if latest.rule else Kind.DEVICE,
         severity=latest.severity,
         labels=latest.labels,
-        occurrence=Occurrence(latest.serial, latest.raised_at, rearms=True) if latest.topic else None,
+        occurrence=Occurrence(latest.serial, latest.raised_at) if latest.topic else None,
         items=_items(latest),
         period=_period(episodes),
     )

@@ -60,7 +60,6 @@ class _Inferred(msgspec.Struct):
     spellings: dict[str, str] = {}
     numeric: list[str] = []
     placeholders: dict[str, str] = {}
-    edition: int = 1
     odd_columns: dict[str, str] = {}
 
 
@@ -78,22 +77,21 @@ class _ObservedColumns(Columns):
     """Also counts the records that have no fields, and notes the columns that had a number."""
 
     def __init__(self, inferred: _Inferred) -> None:
-        super().__init__(pa.schema([]), inferred.edition)
-        self._edition = inferred.edition
+        super().__init__(pa.schema([]))
         self._columns, self._spellings = dict(inferred.columns), dict(inferred.spellings)
         self._odd_columns = dict(inferred.odd_columns)
         self.numeric, self.unparsed, self.placeholders = set(inferred.numeric), 0, dict(inferred.placeholders)
         self.omitted = set[str]()
 
     @classmethod
-    def of(cls, schema: pa.Schema, edition: int) -> _ObservedColumns:
+    def of(cls, schema: pa.Schema) -> _ObservedColumns:
         columns = Columns(schema)
-        return cls(_Inferred(columns._columns, columns._spellings, edition=edition, odd_columns=columns._odd_columns))
+        return cls(_Inferred(columns._columns, columns._spellings, odd_columns=columns._odd_columns))
 
     @property
     def inferred(self) -> _Inferred:
         numeric = sorted(self.numeric)
-        return _Inferred(self._columns, self._spellings, numeric, self.placeholders, self._edition, self._odd_columns)
+        return _Inferred(self._columns, self._spellings, numeric, self.placeholders, self._odd_columns)
 
     def _table(self, records: Sequence[Record], decoded: ColumnValues) -> pa.Table:
         table = super()._table(records, decoded)
@@ -207,9 +205,9 @@ class TopicConversion:
     def _schema(self) -> TopicSchema | None:
         return self._reader.spec.schema if self._reader.spec else None
 
-    def continue_from(self, schema: pa.Schema, edition: int) -> None:
+    def continue_from(self, schema: pa.Schema) -> None:
         """Start with the columns of the topic's archive, so that the records get the types that it will give them."""
-        self._inferred = _ObservedColumns.of(schema, edition).inferred
+        self._inferred = _ObservedColumns.of(schema).inferred
 
     def add_parts(self, cluster: KafkaClient, parts: Iterable[TopicPart], keys: Sequence[str] = ()) -> Iterator[None]:
         """Add the records of these parts of the topic, and yield after each chunk."""

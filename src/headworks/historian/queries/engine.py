@@ -32,7 +32,7 @@ from headworks.historian.queries.scan import (
     used_names,
 )
 from headworks.historian.queries.tables import Files, TableCatalog, stored_columns
-from headworks.historian.queries.time_zone import measure_elapsed_time, set_zone, zone_warning
+from headworks.historian.queries.time_zone import measure_elapsed_time, set_zone
 from headworks.history.files.parquet_columns import exact_type
 from headworks.model.signals.device_values import example
 from headworks.operations.platform_zone import PlatformZone
@@ -81,9 +81,8 @@ def run(
     After the last row, the archives are unlocked and the deadline ends, so `consume` can wait for a slow client.
     With a `guard`, which must accept the topic or stage of each table, the statement can open no other files.
     """
-    catalog.edition = zone.edition
-    if session is not None and not (zone.is_ignored and session.zone_name == "UTC"):
-        zone = PlatformZone(session.zone_name, edition=2)
+    if session is not None:
+        zone = PlatformZone(session.zone_name)
     with ExitStack() as running:
         running.callback(on_last_row)
         running.callback(catalog.close)
@@ -219,8 +218,6 @@ def _result(
     if session is not None and session.only_describes:
         return Result(relation.columns, types, iter(()), catalog.warnings)
     _warn_of_string_order(database, catalog, tree, views)
-    if warning := zone_warning(database, tree, views, zone):
-        catalog.warn(warning)
     if measure_elapsed_time(database, tree, views):
         sql = statement_of(database, tree)
     casts = [f"{'to_json' * (kind in NESTED)}(#{index})::varchar" for index, kind in enumerate(types, 1)]

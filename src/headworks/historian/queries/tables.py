@@ -56,7 +56,6 @@ class TableCatalog:
         self.redactor: Redactor | None = None  # for the input of a restricted query
         self.has_stable_columns = False  # whether a narrowed table also has the columns of the topic's newest records
         self.has_skipped_keys = False  # in a topic, so columns may be missing
-        self.edition = 1  # the `version` of platform.yaml
         self.unfiltered = set[tuple[str, str]]()  # the tables whose `time` is not that of a record or period
         self.resampled = dict[str, ExportRequest]()  # by the table that stands for a call of `resample`
         self._reported = set[str]()  # a query that runs again must not repeat its warnings
@@ -134,7 +133,7 @@ class TableCatalog:
         with connected(client) as (cluster, topics_info):
             snapshot = self._locks.enter_context(archive.history(scan.period, cluster, name))
             reader = TopicReader(client, name, topics_info)
-            recent = self._topic(cluster, name, reader, scan, directory, archive=snapshot, edition=archive.edition)
+            recent = self._topic(cluster, name, reader, scan, directory, archive=snapshot)
         writers = self._archive(archive, snapshot, scan, directory)
         writers[snapshot.writer if snapshot.head.positions else HISTORY] += recent
         return list(writers.values())
@@ -181,9 +180,8 @@ class TableCatalog:
         directory: Path,
         *,
         archive: ArchiveSnapshot | None = None,
-        edition: int | None = None,
     ) -> list[Path]:
-        """With `archive`, only the records that it lacks, converted as in the `edition` of its stage."""
+        """With `archive`, only the records that it lacks."""
         period, rows = scan.period, scan.rows
         parts = (
             archive.topic_parts(cluster, name)
@@ -194,7 +192,7 @@ class TableCatalog:
         self.has_skipped_keys |= bool(keys)
         with closing(QueryCache(self._client().home)) as cache:
             topic = TopicConversion(name, reader, directory, cache, self.used if self.may_omit_columns else None)
-            topic.continue_from(archive.head.schema if archive else pa.schema([]), edition or self.edition)
+            topic.continue_from(archive.head.schema if archive else pa.schema([]))
             for _ in topic.add_parts(cluster, parts, keys):
                 if rows is not None and topic.rows >= rows:
                     break

@@ -159,13 +159,13 @@ class _Attempt:
             recent = TopicConversion(topic, TopicReader(client, topic, topics_info), self._scratch, self._cache)
             if archive is None:
                 snapshot, gaps = None, []
-                recent.continue_from(pa.schema([]), self._platform.edition)
+                recent.continue_from(pa.schema([]))
                 parts = recent.add_parts(cluster, [(offset_ranges(cluster, topic, context.start), context, None)])
                 yield from ("reading the topic" for _ in parts)
                 complete_ms = TopicCoverage(cluster, topic).complete_from_ms
             else:
                 with archive.history(context, cluster, topic) as snapshot:
-                    recent.continue_from(snapshot.head.schema, archive.edition)
+                    recent.continue_from(snapshot.head.schema)
                 yield from ("indexing the archive" for _ in snapshot.fill_index())
                 yield from (
                     "reading the topic" for _ in recent.add_parts(cluster, snapshot.topic_parts(cluster, topic))

@@ -122,7 +122,7 @@ class RecomputedFiles:
         """Returns the number of rows, and their files. These have at least the columns of the newest one."""
         unmerged = (file for file in staged.listed if not file.name.day)
         newest = max(unmerged, key=lambda file: file.name.number, default=None)
-        columns = Columns(self._index.schema(newest) if newest else pa.schema([]), self._stage.edition)
+        columns = Columns(self._index.schema(newest) if newest else pa.schema([]))
         total, paths = 0, list[Path]()
         for number, (buffer, newest_ms) in enumerate(_buffers(records), newest.name.number + 1 if newest else 1):
             name = f"{self._storage.prefix}{RECOMPUTED}-{number:09}"

@@ -62,9 +62,9 @@ def encode_footer(footer: Footer) -> bytes:
     return cast(bytes, _call("encode_footer", footer))
 
 
-def encode_files(buffers: Sequence[RecordBuffer], footer: Footer, edition: int) -> Encoded:
+def encode_files(buffers: Sequence[RecordBuffer], footer: Footer) -> Encoded:
     """A Parquet file for each buffer. `footer` has the columns so far, and the metadata of the new files."""
-    return cast(Encoded, _call("encode_files", buffers, footer, edition))
+    return cast(Encoded, _call("encode_files", buffers, footer))
 
 
 def _call(function: str, *arguments: Any) -> Any:

@@ -36,10 +36,10 @@ def encode_footer(footer: Footer) -> bytes:
     return file.getvalue()
 
 
-def encode_files(buffers: Sequence[RecordBuffer], footer: Footer, edition: int) -> Encoded:
+def encode_files(buffers: Sequence[RecordBuffer], footer: Footer) -> Encoded:
     """See `arrow_calls.py`."""
     before = schema_of(footer)
-    columns, contents = Columns(before, edition), []
+    columns, contents = Columns(before), []
     for buffer in buffers:
         buffer.write(file := io.BytesIO(), columns, footer.metadata)
         contents.append(file.getvalue())

@@ -4,7 +4,7 @@ A new column has the declared type of its field, or the narrowest inferred type 
 its values fit. Otherwise it is widened to a type that also holds every value in earlier files, in the last resort to a
 string. Readers that merge the schemas of all files therefore never round a value.
 
-Read next: `column_values.py`, `model/records/field_types.py`, and `odd_values.py` for `version: 2`.
+Read next: `column_values.py`, `model/records/field_types.py` and `odd_values.py`.
 """
 
 import re
@@ -78,8 +78,7 @@ class ColumnState(NamedTuple):
 class Columns:
     """The columns of a directory besides `key` and `time`. `schema`: that of its newest file."""
 
-    def __init__(self, schema: pa.Schema, edition: int = 1) -> None:
-        self._separates_odd_values = edition >= 2
+    def __init__(self, schema: pa.Schema) -> None:
         self.separated: dict[str, str] = {}  # the fields that have had an odd value, and the column that holds it
         self._columns = {
             field.name: ColumnState(field_type_of(field.type), FITS_DOUBLE in (field.metadata or {}))
@@ -125,7 +124,7 @@ class Columns:
             if (column := typed_column(values, before, declared.get(name))) is None:
                 continue
             became_text = column[1].type == TEXT and (before is None or before.type != TEXT)
-            if became_text and self._separates_odd_values:
+            if became_text:
                 values, texts = split_odd_values(values, declared.get(name) or (before.type if before else None))
                 odd[name] = SparseColumn(texts, spans)
                 column = typed_column(values, before, declared.get(name)) or column

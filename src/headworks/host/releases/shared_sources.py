@@ -32,6 +32,7 @@ class SourceNote(msgspec.Struct, frozen=True):
     again: bool = False
     signature: bytes = b""  # of the archive, which each node checks against its own `allowed_signers`
     images: pins.Pins = {}
+    format: int = 0  # the home format of the version that deployed it; 0 up to 0.6.0
 
 
 def keep_source(app: AppFolder, release: str, source: Path, note: SourceNote) -> None:

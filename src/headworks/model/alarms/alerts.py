@@ -15,13 +15,13 @@ SEVERITIES = ("critical", "warning", "info")
 
 
 class Occurrence(msgspec.Struct, frozen=True):
-    """The latest violation behind an alarm. If it `rearms`, it needs an acknowledgement and a message of its own."""
+    """The latest violation behind an alarm. It needs an acknowledgement and a message of its own."""
 
     serial: int
     at: float
-    rearms: bool = False
     since_at: float = 0.0  # the start of the violation, which is also that of its episode
     past_until_at: float = 0.0  # its end, if that was well before the rule found it, as in a backlog
+    rearms: bool = True  # always; 0.6.0 reads it
 
     @property
     def period(self) -> tuple[float, float] | None:
@@ -113,7 +113,7 @@ class Alert(msgspec.Struct, frozen=True):
         alert = replace(self, problem=latest)
         if self.problem.occurrence and self.problem.occurrence.period and problem.occurrence:
             alert = replace(alert, since_at=min(problem.occurrence.since_at, at))  # the past one was reported as ended
-        if problem.occurrence is None or not problem.occurrence.rearms:
+        if problem.occurrence is None:
             return alert
         alert = replace(alert, is_untold=True)
         if not self.taken_by or (problem.shared and self.taken_at > problem.occurrence.at):

@@ -11,7 +11,7 @@ import msgspec
 
 from headworks.model.alarms.alerts import Occurrence, Severity
 from headworks.model.alarms.thresholds import fields_in, thresholds_in
-from headworks.model.compatibility import Since
+from headworks.model.restarts import IN_PLACE
 from headworks.model.stage.record_counts import RecordCounts
 from headworks.names import split_node
 from headworks.schedules.calendar import Window
@@ -39,14 +39,14 @@ class RuleSpec(msgspec.Struct, frozen=True):
     forget_s: float = 0.0  # 0: never
     where: str = ""  # a predicate of `model/scheduling/predicate.py`, for a trigger
     notifies: bool = True  # False for a trigger
-    severity: Annotated[Severity, Since("0.4.0", restarts=False, ignorable=True)] = "warning"
-    message: Annotated[str, Since("0.4.0", restarts=True, ignorable=True)] = ""  # with `PLACEHOLDER`s
-    labels: Annotated[tuple[str, ...], Since("0.5.0", restarts=True, ignorable=False)] = ()  # selectors of devices
-    listed_labels: Annotated[str, Since("0.5.0", restarts=True, ignorable=False)] = ""  # `TopicLabels.packed_for`
+    severity: Annotated[Severity, IN_PLACE] = "warning"
+    message: str = ""  # with `PLACEHOLDER`s
+    labels: tuple[str, ...] = ()  # selectors of devices
+    listed_labels: str = ""  # `TopicLabels.packed_for`
     # `when` and `until` have `${node}` or `${label:NAME}` until the rule starts
-    has_variables: Annotated[bool, Since("0.5.0", restarts=True, ignorable=False)] = False
-    calendar: Annotated[tuple[Window, ...], Since("0.6.0", restarts=True, ignorable=False)] = ()  # always, if empty
-    hold_fields: Annotated[bool, Since("0.6.0", restarts=True, ignorable=False)] = False
+    has_variables: bool = False
+    calendar: tuple[Window, ...] = ()  # always, if empty
+    hold_fields: bool = False
 
     @property
     def threshold(self) -> tuple[str, float | None]:

@@ -4,11 +4,9 @@ A unit declares eligible nodes with `node:` and its resource requests with `need
 computes the assignment of each node.
 """
 
-from typing import Annotated, Any
+from typing import Any
 
 import msgspec
-
-from headworks.model.compatibility import Since
 
 NODE_LEASE_S = 6.0  # a node without a heartbeat for this long is considered lost
 UNIT_LEASE_S = 6.0  # the default `lease:` of a singleton
@@ -53,12 +51,8 @@ class Needs(msgspec.Struct, frozen=True):
     memory_bytes: int = 0
     cpus: float = 0.0
     # Set only by `PlacedUnit.of`. Version 0.1.0 ignores unknown fields here, but rejects them in `PlacedUnit`.
-    capabilities: Annotated[tuple[str, ...] | msgspec.UnsetType, Since("0.2.0", restarts=False, ignorable=True)] = (
-        msgspec.UNSET
-    )
-    storage: Annotated[tuple[str, ...] | msgspec.UnsetType, Since("0.2.0", restarts=False, ignorable=True)] = (
-        msgspec.UNSET
-    )
+    capabilities: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    storage: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
 def required_capabilities(needs: Needs | None) -> tuple[str, ...]:

@@ -1,10 +1,6 @@
 """The dashboards of the console. Pure. Read next: `config/building/dashboards.py`."""
 
-from typing import Annotated
-
 import msgspec
-
-from headworks.model.compatibility import Since
 
 DASHBOARDS_MAX, PANELS_MAX = 50, 24
 COMPARED_MAX, DECIMALS_MAX, WORDS_MAX = 31, 10, 64
@@ -20,8 +16,8 @@ class ComparedSpec(msgspec.Struct, frozen=True):
     labels: tuple[str, ...] = ()
     title: str = ""
     unit: str = ""
-    node: Annotated[str, Since("0.6.0", restarts=False, ignorable=True)] = ""
-    lane: Annotated[int, Since("0.6.0", restarts=False, ignorable=True)] = 1
+    node: str = ""
+    lane: int = 1
 
 
 class PanelSpec(msgspec.Struct, frozen=True):
@@ -37,17 +33,17 @@ class PanelSpec(msgspec.Struct, frozen=True):
     key: str = ""  # a glob pattern
     title: str = ""
     unit: str = ""
-    labels: Annotated[tuple[str, ...], Since("0.5.0", restarts=False, ignorable=True)] = ()
-    decimals: Annotated[int | None, Since("0.5.0", restarts=False, ignorable=True)] = None
-    words: Annotated[tuple[str, ...], Since("0.5.0", restarts=False, ignorable=True)] = ()  # for 0 or false, 1, …
-    compare: Annotated[tuple[ComparedSpec, ...], Since("0.5.0", restarts=False, ignorable=True)] = ()
-    table: Annotated[str, Since("0.5.0", restarts=False, ignorable=True)] = ""  # REPORT
-    bars: Annotated[str, Since("0.5.0", restarts=False, ignorable=True)] = ""  # REPORT.MEASURE
-    per: Annotated[str, Since("0.5.0", restarts=False, ignorable=True)] = ""
-    period_s: Annotated[float | None, Since("0.5.0", restarts=False, ignorable=True)] = None
-    node: Annotated[str, Since("0.6.0", restarts=False, ignorable=True)] = ""  # the origin in a `per_node` topic
-    lane: Annotated[int, Since("0.6.0", restarts=False, ignorable=True)] = 1
-    overlay: Annotated[str, Since("0.6.0", restarts=False, ignorable=True)] = ""  # day, week or year
+    labels: tuple[str, ...] = ()
+    decimals: int | None = None
+    words: tuple[str, ...] = ()  # for 0 or false, 1, …
+    compare: tuple[ComparedSpec, ...] = ()
+    table: str = ""  # REPORT
+    bars: str = ""  # REPORT.MEASURE
+    per: str = ""
+    period_s: float | None = None
+    node: str = ""  # the origin in a `per_node` topic
+    lane: int = 1
+    overlay: str = ""  # day, week or year
 
 
 class DashboardSpec(msgspec.Struct, frozen=True):

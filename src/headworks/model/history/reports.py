@@ -3,12 +3,11 @@
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from datetime import date
-from typing import Annotated, Literal, get_args
+from typing import Literal, get_args
 
 import msgspec
 
 from headworks.foundation.durations import duration
-from headworks.model.compatibility import NewValues, Since
 from headworks.model.history.formulas import Nature, has_fixed_amount, inputs_of, nature_of, parse_formula
 from headworks.schedules.calendar import EVERY_DAY, Calendar
 
@@ -39,8 +38,8 @@ class ShiftSpec(msgspec.Struct, frozen=True):
 
     name: str
     minute: int
-    length_minutes: Annotated[int, Since("0.6.0", restarts=False, ignorable=False)] = 0
-    days: Annotated[Calendar, Since("0.6.0", restarts=False, ignorable=False)] = EVERY_DAY
+    length_minutes: int = 0
+    days: Calendar = EVERY_DAY
 
     @property
     def is_rest(self) -> bool:
@@ -65,7 +64,7 @@ class MeasureSpec(msgspec.Struct, frozen=True):
     """
 
     name: str
-    kind: Annotated[Literal[MeasureKind, DerivedKind], NewValues("0.6.0", DERIVED_KINDS)]
+    kind: Literal[MeasureKind, DerivedKind]
     expression: str
     hold_s: float  # 0 stands for `forever`, unless it `follows_signal`
     key: str = ""
@@ -75,13 +74,13 @@ class MeasureSpec(msgspec.Struct, frozen=True):
     resets: bool = False
     rollover: float | None = None
     max_rate: float | None = None  # per second
-    follows_signal: Annotated[bool, Since("0.6.0", restarts=False, ignorable=False)] = False  # it has no `hold`
-    interval_s: Annotated[float, Since("0.6.0", restarts=False, ignorable=False)] = 0.0  # of which a reading is a total
-    stamped: Annotated[Literal["start", "end"], Since("0.6.0", restarts=False, ignorable=False)] = "start"
-    prices: Annotated[tuple[PriceSpec, ...], Since("0.6.0", restarts=False, ignorable=False)] = ()
-    peak_s: Annotated[float, Since("0.6.0", restarts=False, ignorable=False)] = 0.0
-    title: Annotated[str, Since("0.6.0", restarts=False, ignorable=True)] = ""
-    total: Annotated[Literal["sum", "formula"] | None, Since("0.6.0", restarts=False, ignorable=False)] = None
+    follows_signal: bool = False  # it has no `hold`
+    interval_s: float = 0.0  # of which a reading is a total
+    stamped: Literal["start", "end"] = "start"
+    prices: tuple[PriceSpec, ...] = ()
+    peak_s: float = 0.0
+    title: str = ""
+    total: Literal["sum", "formula"] | None = None
 
     @property
     def is_derived(self) -> bool:
@@ -144,10 +143,10 @@ class ReportSpec(msgspec.Struct, frozen=True):
     day_starts_minute: int = 0
     sql: str = ""
     to: str = ""
-    dated_rows: Annotated[str, Since("0.6.0", restarts=False, ignorable=False)] = ""
-    bands: Annotated[tuple[ShiftSpec, ...], Since("0.6.0", restarts=False, ignorable=False)] = ()
-    lookups: Annotated[tuple[LookupSpec, ...], Since("0.6.0", restarts=False, ignorable=False)] = ()
-    compare: Annotated[Literal[Lag, "none"], Since("0.6.0", restarts=False, ignorable=True)] = "previous"
+    dated_rows: str = ""
+    bands: tuple[ShiftSpec, ...] = ()
+    lookups: tuple[LookupSpec, ...] = ()
+    compare: Literal[Lag, "none"] = "previous"
 
     @property
     def read_measures(self) -> tuple[MeasureSpec, ...]:

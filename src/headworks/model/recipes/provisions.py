@@ -2,11 +2,8 @@
 
 import hashlib
 import re
-from typing import Annotated
 
 from msgspec import Struct
-
-from headworks.model.compatibility import Since
 
 ACCOUNT_NAME_MAX = 48  # leaves room for a prefix within the identifier limits of common servers
 REPLICATED = "*"  # the `node` of a replicated service
@@ -24,8 +21,8 @@ class Client(Struct, frozen=True, order=True, omit_defaults=True):
     service: str
     unit: str
     namespace: str  # the app whose data the account may use
-    read_only: Annotated[bool, Since("0.3.0", restarts=False, ignorable=False)] = False
-    captures: Annotated[bool, Since("0.3.0", restarts=False, ignorable=True)] = False  # it reads the change log
+    read_only: bool = False
+    captures: bool = False  # it reads the change log
 
     @property
     def secret(self) -> str:
@@ -84,9 +81,9 @@ class Provision(Struct, frozen=True, omit_defaults=True):
     version: str = ""  # the pinned version of the server
     version_command: tuple[str, ...] = ()  # verifies it before each start
     # the command that exports and imports the data of one namespace
-    databases: Annotated[tuple[str, ...], Since("0.3.0", restarts=False, ignorable=True)] = ()
+    databases: tuple[str, ...] = ()
     # the recipe supports read-only accounts
-    read_only: Annotated[bool, Since("0.3.0", restarts=False, ignorable=True)] = False
+    read_only: bool = False
     engines: tuple[Client, ...] = ()
     remote_clients: tuple[Client, ...] = ()  # units of cluster apps; maintained by the system process
     node: str = ""  # only in the description that other nodes receive: the node that hosts the service
@@ -94,14 +91,14 @@ class Provision(Struct, frozen=True, omit_defaults=True):
     member: str = ""  # `Definition.member_key` of this node's member
     synced: tuple[str, ...] = ()  # the command that checks whether the member has caught up
     # the command that turns the stopped member into a service of one
-    recover: Annotated[tuple[str, ...], Since("0.3.0", restarts=False, ignorable=True)] = ()
+    recover: tuple[str, ...] = ()
     # the command that succeeds on the member that must restart last
-    leader: Annotated[tuple[str, ...], Since("0.3.0", restarts=False, ignorable=True)] = ()
+    leader: tuple[str, ...] = ()
     clients: tuple[Client, ...] = ()  # on all nodes
     granted: tuple[str, ...] = ()  # the units among them whose accounts have been created
     # the command that makes the leader hand its role to another member
-    step_down: Annotated[tuple[str, ...], Since("0.4.0", restarts=False, ignorable=True)] = ()
-    route: Annotated[LeaderRoute | None, Since("0.4.0", restarts=False, ignorable=False)] = None
+    step_down: tuple[str, ...] = ()
+    route: LeaderRoute | None = None
 
     @property
     def leader_ports(self) -> tuple[int, ...]:
@@ -124,7 +121,7 @@ class Binding(Struct, frozen=True, omit_defaults=True):
     variables: tuple[str, ...] = ()  # added to `env`
     dependencies: tuple[str, ...] = ()  # added to `depends_on`
     # the unit's own variables that contain a `FIELD` of this service
-    templates: Annotated[dict[str, str], Since("0.3.0", restarts=False, ignorable=True)] = {}
+    templates: dict[str, str] = {}
 
 
 class PendingRevocation(Struct, frozen=True):

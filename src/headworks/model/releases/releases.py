@@ -56,6 +56,7 @@ class Release(msgspec.Struct, frozen=True):
     warning: str | msgspec.UnsetType = msgspec.UNSET  # of its last upgrade, about sources and secrets
     trials: dict[str, Trial] | msgspec.UnsetType = msgspec.UNSET  # by full unit name; all other units are verified
     restored: int | msgspec.UnsetType = msgspec.UNSET  # if it was rejected: the release that replaced it, or 0
+    unusable: str | msgspec.UnsetType = msgspec.UNSET  # why this version of Headworks cannot activate it
 
     @property
     def id(self) -> str:

@@ -19,7 +19,7 @@ import msgspec
 
 from headworks.foundation.addresses import strip_credentials
 from headworks.model.alarms.rules import Alarms, RuleSpec
-from headworks.model.compatibility import Since
+from headworks.model.restarts import IN_PLACE
 from headworks.model.stage.record_counts import RecordCounts
 
 Start = Literal["oldest", "newest"]
@@ -48,7 +48,7 @@ class StateSpec(msgspec.Struct, frozen=True):
 
     expire_s: float = 0.0  # 0: never
     size_bytes_max: int = 256 * 1024 * 1024
-    late: Annotated[LateRecords, Since("0.4.0", restarts=True, ignorable=False)] = "process"
+    late: LateRecords = "process"
 
 
 class NodeLists(msgspec.Struct, frozen=True):
@@ -93,28 +93,25 @@ class StageSpec(msgspec.Struct, frozen=True):
     plugin: str = ""  # the name of its entry point
     options: dict[str, str] = {}  # for the plugin
     # names and definitions; the key `format` is stored as `FORMAT_FIELD`
-    fields: Annotated[tuple[tuple[str, str], ...], Since("0.2.0", restarts=True, ignorable=False)] = ()
-    lookups: Annotated[dict[str, str], Since("0.3.0", restarts=True, ignorable=False)] = {}  # addresses, by table name
+    fields: tuple[tuple[str, str], ...] = ()
+    lookups: dict[str, str] = {}  # addresses, by table name
     # None: the defaults, if the query has state
-    state: Annotated[StateSpec | None, Since("0.3.0", restarts=True, ignorable=False)] = None
+    state: StateSpec | None = None
     # for the stage that an alert rule expands to
-    rule: Annotated[RuleSpec | None, Since("0.3.0", restarts=True, ignorable=False)] = None
+    rule: RuleSpec | None = None
     # a topic that also receives the unchanged payloads of a source that cannot be replayed
-    raw: Annotated[str, Since("0.4.0", restarts=True, ignorable=False)] = ""
+    raw: str = ""
     # the rows of these two lists, packed by `connector_api/lists/device_lists.py`
-    devices: Annotated[str, Since("0.4.0", restarts=True, ignorable=False)] = ""
-    tags: Annotated[str, Since("0.4.0", restarts=True, ignorable=False)] = ""
-    units: Annotated[dict[str, str], Since("0.4.0", restarts=True, ignorable=True)] = {}  # of measurement, by field
-    edition: Annotated[int, Since("0.5.0", restarts=False, ignorable=False)] = 1  # the `version` of its file
-    # the changes that `edition` selects and that affect this stage (`config/behaviour/table.py`)
-    behaviours: Annotated[tuple[str, ...], Since("0.5.0", restarts=True, ignorable=True)] = ()
+    devices: str = ""
+    tags: str = ""
+    units: dict[str, str] = {}  # of measurement, by field
     # how often each device of a live source reports; 0: polled or learned; or `ONLY_CHANGES`
-    device_interval_s: Annotated[float, Since("0.5.0", restarts=False, ignorable=True)] = 0.0
+    device_interval_s: Annotated[float, IN_PLACE] = 0.0
     # how long windows wait for an unresponsive upstream stage while others deliver
-    upstream_timeout_s: Annotated[float, Since("0.5.0", restarts=True, ignorable=False)] = UPSTREAM_TIMEOUT_S
-    node_lists: Annotated[NodeLists | None, Since("0.5.0", restarts=True, ignorable=False)] = None
+    upstream_timeout_s: float = UPSTREAM_TIMEOUT_S
+    node_lists: NodeLists | None = None
     # for reports: the past and current labels of the devices whose rows have dates; see `connector_api/lists/dates.py`
-    dated_rows: Annotated[str, Since("0.6.0", restarts=False, ignorable=False)] = ""
+    dated_rows: Annotated[str, IN_PLACE] = ""
 
     @property
     def addresses(self) -> tuple[str, ...]:

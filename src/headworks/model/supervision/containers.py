@@ -1,11 +1,9 @@
 """The container of a unit with `image:`, and the syntax of image references."""
 
 import re
-from typing import Annotated, NamedTuple
+from typing import NamedTuple
 
 from msgspec import Struct
-
-from headworks.model.compatibility import Since
 
 # The first word of such a unit's `command`. Version 0.1.0 ignores `container`, and must not run the rest on the host.
 ENTRYPOINT = "<entrypoint>"
@@ -34,12 +32,12 @@ class Container(Struct, frozen=True):
     user: str = ""
     directory: str = ""
     # in a private network; 0: it shares the host's network
-    port: Annotated[int, Since("0.3.0", restarts=True, ignorable=False)] = 0
+    port: int = 0
     # forwarded to `port`, unless the proxy assigns one to each run
-    host_port: Annotated[int, Since("0.3.0", restarts=True, ignorable=False)] = 0
+    host_port: int = 0
     # `HOST` or `HOST:CONTAINER`
-    devices: Annotated[tuple[str, ...], Since("0.3.0", restarts=True, ignorable=False)] = ()
-    shm_bytes: Annotated[int, Since("0.3.0", restarts=True, ignorable=False)] = 0
+    devices: tuple[str, ...] = ()
+    shm_bytes: int = 0
 
 
 class ImageReference(NamedTuple):

@@ -5,7 +5,7 @@ from typing import Annotated
 import msgspec
 
 from headworks.foundation.addresses import join_host_port
-from headworks.model.compatibility import Since
+from headworks.model.restarts import IN_PLACE
 
 PORT_VARIABLE = "$PORT"  # replaced in the commands and checks of a run
 PRIVATE_PORTS = range(61000, 65536)  # above the ephemeral ports of Linux
@@ -22,10 +22,10 @@ class Acme(msgspec.Struct, frozen=True):
     directory: str
     email: str = ""
     ca: str = ""  # a PEM file that verifies the directory's server; empty: the public roots
-    profile: Annotated[str, Since("0.4.0", restarts=True, ignorable=True)] = ""
+    profile: str = ""
     # external account binding; the HMAC key is a reference to a secret
-    eab_key_id: Annotated[str, Since("0.4.0", restarts=True, ignorable=True)] = ""
-    eab_hmac_key: Annotated[str, Since("0.4.0", restarts=True, ignorable=True)] = ""
+    eab_key_id: str = ""
+    eab_hmac_key: str = ""
 
     @property
     def source(self) -> str:
@@ -43,19 +43,19 @@ class ServiceProxy(msgspec.Struct, frozen=True, omit_defaults=True):
     tls: bool = msgspec.field(default_factory=lambda: False)
     drain_s: float = msgspec.field(default_factory=lambda: 30.0)
     body_bytes_max: int = msgspec.field(default_factory=lambda: BODY_BYTES_MAX)
-    aliases: Annotated[tuple[str, ...], Since("0.3.0", restarts=True, ignorable=False)] = ()  # further names
-    path: Annotated[str, Since("0.3.0", restarts=True, ignorable=False)] = ""  # a prefix without a trailing slash
+    aliases: tuple[str, ...] = ()  # further names
+    path: str = ""  # a prefix without a trailing slash
     # `listen` is omitted: also on IPv6, and behind the front nginx of a cluster node
-    default_listen: Annotated[bool, Since("0.3.0", restarts=True, ignorable=True)] = False
+    default_listen: bool = False
     # requests for unknown names get status 404
-    strict: Annotated[bool, Since("0.3.0", restarts=True, ignorable=False)] = False
+    strict: bool = False
     # redirects to HTTPS, and serves ACME challenges
-    redirect_port: Annotated[int, Since("0.3.0", restarts=True, ignorable=False)] = 0
-    acme: Annotated[Acme | None, Since("0.3.0", restarts=True, ignorable=True)] = None
-    rate_limit: Annotated[int, Since("0.3.0", restarts=True, ignorable=False)] = 0
-    log: Annotated[bool, Since("0.3.0", restarts=True, ignorable=True)] = True
+    redirect_port: int = 0
+    acme: Acme | None = None
+    rate_limit: int = 0
+    log: bool = True
     # if set, runs never overlap, and requests wait this long for the next run
-    hold_s: Annotated[float, Since("0.3.0", restarts=False, ignorable=True)] = 0.0
+    hold_s: Annotated[float, IN_PLACE] = 0.0
 
     @property
     def names(self) -> tuple[str, ...]:

@@ -30,8 +30,6 @@ from headworks.errors import Error
 from headworks.foundation.file_locks import backup_locks, locked
 from headworks.home import Layout
 from headworks.host.data_directories import DataDirectory
-from headworks.model.codec import decode_state
-from headworks.model.keys import OUTBOX, RESERVED_PREFIXES
 from headworks.model.limits import NAME
 from headworks.model.releases.releases import OF_PLATFORM
 from headworks.model.state import State
@@ -54,7 +52,7 @@ from headworks.operations.backup.stage_targets import report_stage_targets
 from headworks.operations.backup.user_files import UserFiles
 from headworks.operations.backup.volumes import select_volumes
 from headworks.store.sqlite.backup import SqliteSnapshot
-from headworks.system.loop.large_entries import Chunks
+from headworks.system.loop.stored_state import state_in
 
 SCHEMA = "hw.backup/1"
 VALUES, VALUES_BATCH_SIZE = f"{Layout.STORE_FOLDER}/values.json", 10_000
@@ -79,7 +77,7 @@ def write_backup(home: Path, archive: Archive, exclude: Sequence[str] = ()) -> W
             locks.enter_context(locked(path, shared=True))
         servers.prepare(lambda: archive.describe(describe(home, Instant(time.time()))))
         with instant_of(home, servers) as instant:
-            state, description = _state_in(instant.store, report), describe(home, instant)
+            state, description = _state_in(instant.store, home, report), describe(home, instant)
             if has_hosted_topics(home, state):
                 description["topics"] = []
             archive.describe(description)
@@ -109,7 +107,7 @@ def stored_state(home: Path) -> State:
         return State()
     with closing(SqliteSnapshot(home / Layout.STORE_FILE)) as store:
         store.take()
-        return _state_in(store, Report())
+        return _state_in(store, home, Report())
 
 
 def describe(home: Path, instant: Instant) -> dict[str, Any]:
@@ -166,13 +164,12 @@ def _names(directory: Path) -> list[str]:
     return sorted(path.name for path in directory.iterdir()) if directory.is_dir() else []
 
 
-def _state_in(store: SqliteSnapshot | None, report: Report) -> State:
+def _state_in(store: SqliteSnapshot | None, home: Path, report: Report) -> State:
     """The units and runs in the snapshot. A damaged store must not prevent saving everything else."""
     if store is None:
         return State()
     try:
-        stored = Chunks(CHUNK_BYTES).read([entry for prefix in RESERVED_PREFIXES for entry in store.entries(prefix)])
-        return with_derived(decode_state(entry for entry in stored if not entry[0].startswith(f"{OUTBOX}/")))
+        return with_derived(state_in(store, home))
     except (Error, msgspec.DecodeError, LookupError, ValueError) as error:
         report.omit("dumps", f"the applied configuration cannot be read ({error})")
         return State()

@@ -26,7 +26,6 @@ from headworks.operations.doctor import CheckedPlatform, Problem
 from headworks.operations.listener import state_phrase
 lazy from headworks.config import Checks, Launch, RunFacts, expand_unit, load
 lazy from headworks.config.building.host_checks import closed_to
-lazy from headworks.config.planning import with_current_defaults
 lazy from headworks.config.run_environment import ProgramFinder, user_path
 lazy from headworks.model.digests import config_digest
 lazy from headworks.model.specs import Probe, UnitSpec
@@ -72,8 +71,7 @@ def configuration(platform: CheckedPlatform) -> Iterator[Problem]:
     except Error as error:
         yield Problem(f"{error.message}; the next `hw apply` would fail", f"hw validate {' -f '.join(layers)}")
     else:
-        recomputed = config_digest(with_current_defaults(platform.spec, loaded.spec))
-        if loaded.spec.digest not in (platform.spec.digest, recomputed):
+        if loaded.spec.digest not in (platform.spec.digest, config_digest(platform.spec)):
             file_args = " -f ".join(layers)
             yield Problem(f"{file} has unapplied changes", f"hw plan {file_args}; hw apply {file_args}")
 

@@ -132,7 +132,7 @@ class Chain:
         warnings = [warning for report in reports for warning in report.warnings]
         warnings += [f"{target} received records meanwhile, so its rows were not compared" for target in overtaken]
         if earlier_gaps and self._order.start_ms is None:
-            warnings.append(f"the range starts after {describe_gaps(earlier_gaps, self._order.zone.in_effect)}")
+            warnings.append(f"the range starts after {describe_gaps(earlier_gaps, self._order.zone.rules)}")
         if self._attempted and period.end_ms < self._attempted.end_ms:
             warnings.append(f"the range ends at {self._clock(period.end_ms)}, because later records are still arriving")
         return Outcome(
@@ -189,7 +189,7 @@ class Chain:
             closed_by_topic |= dict.fromkeys(job.spec.target_topics, mark.closed_ms or closed_ms)
 
     def _clock(self, time_ms: int) -> str:
-        return clock(time_ms / 1000, zone=self._order.zone.in_effect)
+        return clock(time_ms / 1000, zone=self._order.zone.rules)
 
     def _end_ms(self, marks: Sequence[Report], grids: Sequence[WindowGrid]) -> int:
         finished_ms = int(time.time() * 1000) - self._late_ms()
@@ -252,7 +252,7 @@ class Chain:
     def _input_doubts(self, coverage: InputCoverage, period: TimeRange) -> Iterator[str]:
         source = self._members[0].job.spec.source
         if gaps := self._gaps_in(coverage, period):
-            text = f"the input has {describe_gaps(gaps, self._order.zone.in_effect)}"
+            text = f"the input has {describe_gaps(gaps, self._order.zone.rules)}"
             yield text if gaps[0].is_exact else f"{text}; it may begin earlier"
         for topic, ranges in self._corrected.items():
             is_read = topic == source and coverage.archive_until_ms

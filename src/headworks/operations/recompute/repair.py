@@ -92,7 +92,7 @@ class _Repair:
         """The response of a recompute, if one is possible, and the stage's targets that it covers."""
         start_ms = min(finding.period_ms[0] for finding in findings)
         end_ms = min(max(finding.period_ms[1] for finding in findings), int(time.time() * 1000))
-        zone = PlatformZone(self._platform.zone, self._platform.edition)
+        zone = PlatformZone(self._platform.zone)
         for first in self._first_stages({source for finding in findings for source in finding.sources}):
             order = Order(first, start_ms, end_ms, force=True, zone=zone, includes_movable=self._includes_movable)
             try:

@@ -30,11 +30,13 @@ from headworks.exit_codes import Exit
 from headworks.foundation import files
 from headworks.host.containers.pins import read_pins
 from headworks.host.data_directories import abandoned_data
+from headworks.host.procedures import UPDATE_APP
 from headworks.host.releases.build_records import copy_release
 from headworks.host.releases.folders import ARCHIVE_ENDINGS, SIGNATURE, AppFolder, ReleaseFolder
 from headworks.host.releases.shared_paths import adopt, reconcile
 from headworks.host.releases.shared_sources import is_kept, kept_source, pins_file, read_note
 from headworks.host.releases.signatures import checked_archive
+from headworks.migrations.app_files import RebuiltFiles
 from headworks.model.changes import SettingChange
 from headworks.model.cluster.placement import Node
 from headworks.model.releases.releases import Release
@@ -43,11 +45,11 @@ from headworks.model.stage.specs import ReleaseLists, StoredLists
 from headworks.model.supervision.routes import public_urls
 from headworks.nodes.identity import load
 from headworks.operations.listener import Listener
+from headworks.operations.older_platform import check_supported
 from headworks.operations.releases.installations import installation_of
 from headworks.operations.releases.preparation import CompleteRelease, Source, prepare
 from headworks.operations.releases.rollout import follow, rollout_request
 from headworks.operations.services.namespaces import empty_databases
-from headworks.operations.supported_settings import check_supported
 
 ERRORS_SHOWN_MAX = 3
 SIGNATURE_BYTES_MAX = 64 * 1024
@@ -97,7 +99,7 @@ def with_stored_lists(context: PlatformContext, client: Client, app: str, releas
         response = client.call("GET", f"/v1/apps/{app}/sources/{quote(release)}/lists")
         return msgspec.convert(response, ReleaseLists).stages
 
-    return replace(context, stored_lists=stored_lists)
+    return replace(context, stored_lists=stored_lists, migration=RebuiltFiles())
 
 
 def pull_secrets(client: Client, app: str, names: Set[str], generated: Set[str]) -> None:
@@ -138,7 +140,8 @@ def announce(listener: Listener, client: Client, complete: CompleteRelease, reso
     """
     release = complete.release
     try:
-        check_supported(client, release.spec)
+        if release.app != UPDATE_APP:
+            check_supported(client)
         _adopt_shared(listener, client, complete)
         response = _register(client, release, resource)
     except Error as error:
@@ -187,8 +190,8 @@ def _report_settings(listener: Listener, deployment: Upgrade) -> None:
             listener.step(f"! {setting} ({setting.warning})", "red")
         elif deployment["from"] and not setting.is_release_content:
             listener.step(str(setting))
-        for effect in setting.effects or ():
-            listener.step(f"  {effect}", "yellow")
+        if setting.warning and not setting.risk:
+            listener.step(f"  {setting.warning}", "yellow")
 
 
 def _adopt_shared(listener: Listener, client: Client, prepared: CompleteRelease) -> None:

@@ -25,7 +25,9 @@ from headworks.home import Layout, apps_directory
 from headworks.host.releases.folders import SIGNATURE, AppFolder
 from headworks.host.releases.shared_sources import ARCHIVE, NOTE, SourceNote
 from headworks.host.releases.signatures import checked_archive
+from headworks.migrations.app_files import StoredFiles
 from headworks.model.cluster.assignments import FetchTask
+from headworks.model.home_format import FORMAT
 from headworks.model.stage.specs import ReleaseLists, StoredLists
 from headworks.nodes.download import download
 from headworks.nodes.identity import Identity, Peer, load
@@ -52,7 +54,7 @@ def fetch(listener: Listener, client: Client, task: FetchTask) -> None:
         archive, note, holder = _download(listener, client.home, identity, task, Path(scratch))
         shown = f"{task.app} {task.name}"
         source = Source(archive, shown, origin=task.source, app=task.app, again=note.again, release=task.name)
-        source = replace(source, digest=task.digest, signature=note.signature, images=note.images)
+        source = replace(source, digest=task.digest, signature=note.signature, images=note.images, format=note.format)
         may_run_here = local_units(client, is_home=task.is_home)
         context = PlatformContext(
             note.platform,
@@ -63,8 +65,10 @@ def fetch(listener: Listener, client: Client, task: FetchTask) -> None:
             may_run_here=may_run_here,
             installation=task.installation,
             running_units=_running_units(client) if identity.edge else None,
-            stored_lists=cache(partial(_download_lists, identity, holder, task, Path(scratch))),
         )
+        if note.format < FORMAT:
+            stored_lists = cache(partial(_download_lists, identity, holder, task, Path(scratch)))
+            context = replace(context, stored_lists=stored_lists, migration=StoredFiles())
         prepared = prepare(source, context, partial(_known_releases, client, task), listener)
     release = prepared.release
     spec = msgspec.structs.replace(release.spec, engines=note.platform.engines)
@@ -111,7 +115,7 @@ def _download(
         part = downloads / name
         target = f"/v1/apps/{quote(task.app)}/sources/{quote(task.name)}"
         try:
-            download(identity, Peer(name, address), f"{target}{NOTE}", note)
+            download(identity, Peer(name, address), f"{target}{NOTE}?format={FORMAT}", note)
             if sizes.get(name):
                 listener.step(f"resuming the download from {name} after {size(sizes[name])}")
             download(identity, Peer(name, address), f"{target}{ARCHIVE}", part, resume=True)
@@ -136,7 +140,10 @@ def _download(
 def _download_lists(identity: Identity, holder: Peer, task: FetchTask, scratch: Path) -> dict[str, StoredLists]:
     """Download the lists of a release's stages from the node that has sent its source."""
     path = scratch / "lists"
-    download(identity, holder, f"/v1/apps/{quote(task.app)}/sources/{quote(task.name)}/lists", path)
+    try:
+        download(identity, holder, f"/v1/apps/{quote(task.app)}/sources/{quote(task.name)}/lists", path)
+    except (NotFound, Denied) as error:  # 0.6.0 lacks the endpoint
+        raise Unavailable(f"cannot fetch the device lists from {holder.name} until it is updated") from error
     return msgspec.json.decode(path.read_bytes(), type=ReleaseLists).stages
 
 

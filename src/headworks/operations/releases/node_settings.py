@@ -39,7 +39,7 @@ def _node_value(home: str, ref: Reference) -> str | None:
 
 def check_labels(loaded: LoadedApp, context: PlatformContext) -> None:
     """Refuse a release whose running units could not start again, since a rollback would fail in the same way."""
-    if context.running_units is None or loaded.settings.version < 2:
+    if context.running_units is None:
         return
     for name in sorted(context.running_units & loaded.spec.units.keys()):
         try:
@@ -69,7 +69,7 @@ def unknown_node_warnings(spec: PlatformSpec, home: str) -> Iterator[str]:
 
 def awaited_secrets(loaded: LoadedApp, context: PlatformContext) -> frozenset[str]:
     """The missing secrets that may block their units instead of the release, because none of those is running here."""
-    if context.running_units is None or loaded.settings.version < 2:
+    if context.running_units is None:
         return frozenset()
     units = list(filter(context.may_run_here, loaded.spec.units.values()))
     missing = set[str]().union(*map(referenced_secrets, units)) - SecretFiles(context.home).names()

@@ -46,6 +46,7 @@ from headworks.host.releases.defects import find_defect, find_truncated, stale_r
 from headworks.host.releases.folders import AppFolder, ReleaseFolder, remove_interrupted
 from headworks.host.releases.shared_sources import SourceNote, is_kept, keep_source, pins_file
 from headworks.host.releases.sources import Manifest, copy_source, digest_of
+from headworks.model.home_format import FORMAT
 from headworks.model.limits import RELEASE
 from headworks.model.releases.releases import Release
 from headworks.model.specs import PlatformSpec, UnitSpec
@@ -88,6 +89,7 @@ class Source:
     images: Pins = field(default_factory=dict)  # as resolved by the deploying node
     installs: bool = False  # `app` may be a new installation of an app with another name
     variables: Mapping[str, str | None] = field(default_factory=dict)  # changes to those of the installation
+    format: int = FORMAT  # see `SourceNote`
 
 
 @dataclass(frozen=True)
@@ -291,6 +293,7 @@ class _Preparation:
                 self.source.again,
                 self.source.signature,
                 self.source.images,
+                self.source.format,
             )
             keep_source(app, name, self.source.path if note.signature else self.folder.path, note)
 

@@ -1,8 +1,8 @@
 """`hw self-update --node`: updates the nodes of a cluster one at a time.
 
 The wheels reach each node as a release of a temporary app, whose only task runs `node_script.py`. This reuses the
-resumable download and the access control of releases, and works with nodes of version 0.1.0. The wheels are
-also kept beside the journal, to resume the update and for nodes that return or join later.
+resumable download and the access control of releases. The wheels are also kept
+beside the journal, to resume the update and for nodes that return or join later.
 """
 
 import hashlib

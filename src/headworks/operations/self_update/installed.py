@@ -8,7 +8,6 @@ Called by `cli/commands/self_update.py`.
 
 import os
 import sys
-from contextlib import suppress
 from pathlib import Path
 
 import headworks
@@ -26,6 +25,7 @@ from headworks.operations.drift import is_of_another_installation
 from headworks.operations.extra_packages import applied_extras, require_extras
 from headworks.operations.listener import Reporter
 from headworks.operations.self_update.installation import is_installed_version
+from headworks.operations.self_update.update_path import check_update_path
 from headworks.operations.self_update.upgrade import home_format, plan_of
 from headworks.operations.self_update.upgrade_notes import own_notes
 from headworks.operations.system_process import change_system
@@ -48,7 +48,9 @@ def use_installed(report: Reporter, home: Path) -> Answer:
     other = other_installation(home)
     require_extras(report, home, applied_extras(home), other or sys.executable)
     if not other:
-        _report_notes(report, home)
+        check_update_path(home)
+        if notes := own_notes(home):
+            report(notes, "yellow")
         boot_process.start_system_with(home, platform_start.system_argv(home))
     status = change_system(home, "restart")
     if status["state"] != "up" or status["pid"] == before:
@@ -68,7 +70,8 @@ def plan_installed(report: Reporter, home: Path) -> Answer:
     running = Client(home, read_s=VERSION_TIMEOUT_S).fetch(Platform, "GET", "/v1/platform")["version"]
     if other := other_installation(home):
         raise Refused(f"cannot plan the update: the platform uses another installation, {other}", hint="use its `hw`")
-    if notes := own_notes(home, running):
+    check_update_path(home)
+    if notes := own_notes(home):
         report(notes, "yellow")
     if missing := sorted(extra for extra in applied_extras(home) if not extras.is_available(extra)):
         report(f"the configuration needs extras; run `{install_command(','.join(missing))}`", "yellow")
@@ -81,13 +84,6 @@ def _check_unpinned(home: Path) -> None:
             "cannot use the installed Headworks: `hw self-update` has pinned this platform to another installation"
         )
         raise Refused(message, hint="run `hw self-update FILE` instead")
-
-
-def _report_notes(report: Reporter, home: Path) -> None:
-    with suppress(Error):  # this command also replaces a system process that does not respond
-        running = Client(home, read_s=VERSION_TIMEOUT_S).fetch(Platform, "GET", "/v1/platform")
-        if notes := own_notes(home, running["version"]):
-            report(notes, "yellow")
 
 
 def other_installation(home: Path) -> str:

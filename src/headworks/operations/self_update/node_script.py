@@ -3,7 +3,7 @@
 With `HOME --packages`, it prints the node's packages instead (`needed_wheels.py`).
 
 `cluster.py` ships this file to the node, where it calls the running version's own update command. It must therefore
-work with every released version, and uses only the standard library.
+work with the previous release, and uses only the standard library.
 """
 
 from __future__ import annotations
@@ -16,17 +16,14 @@ from pathlib import Path
 LIST_PACKAGES = "--packages"
 _INVENTORY = """
 import json, sys
-try:
-    from headworks.operations.self_update.packages import extras_of, installed
-except ImportError:
-    sys.exit()
+from headworks.operations.self_update.packages import extras_of, installed
 known = installed(sys.path)
 print(json.dumps({"packages": {name: known[name].version for name in known}, "extras": extras_of(known)}))
 """
 
 
 def main(home: str, source: str, healthy_for_s: str) -> None:
-    """Replace this process with `hw upgrade`, unless the running version was installed from the same source."""
+    """Replace this process with `hw self-update`, unless the running version was installed from the same source."""
     versions = Path(home, "modules/headworks/versions.json")
     if versions.exists():
         record = json.loads(versions.read_bytes())
@@ -35,7 +32,7 @@ def main(home: str, source: str, healthy_for_s: str) -> None:
             sys.stderr.write(f"Headworks {current['name']} is already running\n")
             return
     hw = "from headworks.cli.entry_point import run; run()"
-    _execute(home, hw, "upgrade", "headworks", source, "--home", home, "--healthy-for", healthy_for_s)
+    _execute(home, hw, "self-update", source, "--home", home, "--healthy-for", healthy_for_s)
 
 
 def _execute(home: str, code: str, *arguments: str) -> None:

@@ -1,8 +1,8 @@
 """Test-starts a version of Headworks with a copy of the state, before the platform depends on it.
 
 The copy is a home without a boot process, so nothing can be started or stopped there. The two versions only have to
-agree on how boot starts a system process: each reads the state as it is and reports its own errors. Versions since 0.2
-only load the state (`system/__main__.py`); earlier ones also run the units' health checks.
+agree on how boot starts a system process: each reads the state as it is and reports its own errors. The test start
+only loads the state (`system/__main__.py`).
 
 Called by `upgrade.py`.
 """
@@ -19,7 +19,7 @@ from headworks.config.reading.applied_from import applied_from
 from headworks.errors import Error
 from headworks.home import Layout
 from headworks.host.boot_process import preserved_environment
-from headworks.host.launcher import REHEARSAL, WITHOUT_NOTES, log_tail
+from headworks.host.launcher import REHEARSAL, log_tail
 from headworks.store.sqlite.backup import SqliteSnapshot, format_of
 
 READY_TIMEOUT_S = 60.0
@@ -43,7 +43,7 @@ def rehearse(home: Path, python: str, scratch_home: Path, ready_s: float = READY
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notified, log.open("wb") as output:
         notified.bind(f"\0{address}")
         notified.settimeout(POLL_INTERVAL_S)
-        env = {**preserved_environment(), "NOTIFY_SOCKET": f"@{address}", REHEARSAL: WITHOUT_NOTES}
+        env = {**preserved_environment(), "NOTIFY_SOCKET": f"@{address}", REHEARSAL: "1"}
         argv = [python, "-X", "utf8", "-m", "headworks.system", str(scratch_home)]
         process = subprocess.Popen(
             argv, env=env, cwd="/", stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True

@@ -44,7 +44,6 @@ from headworks.operations.self_update.environment import UpdateOptions, VersionS
 from headworks.operations.self_update.installation import activate_interpreter, is_installed_version
 from headworks.operations.self_update.packages import extras_of, inspect_python, installed
 from headworks.operations.self_update.rehearsal import READY_TIMEOUT_S, rehearse, rejected_settings
-from headworks.operations.self_update.unsupported_settings import rollback_warnings
 from headworks.operations.self_update.upgrade_notes import notes_of
 from headworks.store.sqlite.backup import format_of
 from headworks.streams.log.recovery import redo_replay
@@ -185,8 +184,6 @@ def roll_back(report: Reporter, home: Path, name: str | None, options: UpdateOpt
         hint = f"installed versions: {known}" if known else "install another version with `hw self-update`"
         raise NotFound(f"cannot roll Headworks back to {name or 'an earlier version'}: it is not installed", hint=hint)
     _keep_extras(report, home, running, _python(home, chosen), options)
-    for warning in rollback_warnings(home, chosen.name):
-        report(warning, "yellow")
     plan = plan_of(home, running.name, chosen.name, _test_start(home, _python(home, chosen), chosen.name, options))
     if errors := rejected_settings(home, _python(home, chosen)):
         heading = f"Headworks {chosen.name} rejects these settings. It may ignore them, or fail to restart their units."

@@ -3,58 +3,85 @@
 Only the new version knows what it changes, so `hw self-update` runs this module with the new version's Python before
 it switches. Later versions must keep the module's name and arguments.
 
-Read next: `config/behaviour/table.py`, and `older_command.py` for a `hw` that predates this module.
+Read next: `migrations/notes.py`.
 """
 
+import os
 import subprocess
 import sys
+from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
-from headworks.config.behaviour.affected import PLATFORM
-from headworks.config.behaviour.editions import editions_of
-from headworks.config.behaviour.table import CHANGES, BehaviourChange
-from headworks.model.compatibility import version_key
+from headworks.config.building.host_checks import Checks
+from headworks.config.differences.compare import changed_settings
+from headworks.config.loading import load
+from headworks.config.reading.applied_from import applied_from
+from headworks.config.reading.diagnostics import ConfigError
+from headworks.errors import Error
+from headworks.foundation.redact import Redactor
+from headworks.home import Layout
+from headworks.migrations.notes import notes
+from headworks.migrations.state import ConvertedState
+from headworks.model.codec import decode_state
+from headworks.model.home_format import FORMAT
 from headworks.model.specs import PlatformSpec
 from headworks.names import short
-from headworks.operations.backup.writing import stored_state
+from headworks.store.sqlite.backup import SqliteSnapshot
+from headworks.system.loop.stored_state import state_entries
 
-HEADING = "Upgrade notes for this platform (see Compatibility in the manual):"
-
-
-def notes_for(platform: PlatformSpec, running_version: str) -> list[str]:
-    """The lines for an update from this version. An empty version is older than all others."""
-    lines = [
-        f"  {note}"
-        for release, changes in CHANGES.items()
-        if version_key(running_version) < version_key(release)
-        for change in changes
-        if (note := _note(platform, release, change))
-    ]
-    return [HEADING, *lines] if lines else []
+HEADING = "Upgrade notes for this platform (see the changelog):"
 
 
-def _note(platform: PlatformSpec, release: str, change: BehaviourChange) -> str:
-    """A change that needs a newer file version is only offered, and only for units and topics."""
-    subjects, condition = change.affected(platform), f"since {release}"
-    if change.edition > 1:
-        editions = editions_of(platform)
-        subjects = [name for name in subjects if name != PLATFORM and editions.get(name, 1) < change.edition]
-        condition = f"unchanged, but with `version: {change.edition}`"
-    return f"{', '.join(sorted(map(short, subjects)))}: {condition}, {change.text}" if subjects else ""
-
-
-def own_notes(home: Path, running_version: str) -> str:
+def own_notes(home: Path) -> str:
     """The notes of this version for the stored configuration, including deployed apps; empty if there are none."""
-    platform = stored_state(home).spec
-    return "\n".join(notes_for(platform, running_version)) if platform else ""
+    if not (home / Layout.STORE_FILE).exists():
+        return ""
+    with closing(SqliteSnapshot(home / Layout.STORE_FILE)) as snapshot:
+        snapshot.take()
+        if snapshot.format >= FORMAT:
+            return ""
+        entries = state_entries(snapshot)
+    converted = ConvertedState(home, entries)
+    found = [*_changed_results(converted.state.spec, decode_state(entries).spec), *notes(converted)]
+    lines = [f"{', '.join(sorted(map(short, units))) or 'the platform'}: {text}" for units, text in found]
+    lines += _file_errors(home)
+    return "\n  ".join([HEADING, *lines]) if lines else ""
+
+
+def _changed_results(
+    converted: PlatformSpec | None, as_written: PlatformSpec | None
+) -> Iterator[tuple[list[str], str]]:
+    """The warnings of the plan that applies or deploys the same files again."""
+    if converted is None or as_written is None:
+        return
+    subjects: dict[str, dict[str, None]] = {}
+    for setting in changed_settings(converted, as_written, Redactor(())):
+        if setting.warning and not setting.risk:
+            subjects.setdefault(setting.warning, {})[setting.subject] = None
+    for warning, names in subjects.items():
+        yield list(names), f"unchanged until the file is applied or deployed again. Then {warning}."
+
+
+def _file_errors(home: Path) -> list[str]:
+    """The reasons for which this version would refuse the platform's files."""
+    applied = applied_from(home)
+    try:
+        if applied.is_there:
+            load(applied.layers, checks=Checks(environment=dict(os.environ)))
+    except ConfigError as error:
+        return [f"{item.file}:{item.line}: {item.message}; {item.hint}".removesuffix("; ") for item in error.errors]
+    except Error as error:
+        return [error.message]
+    return []
 
 
 def notes_of(python: str, home: Path, running_version: str) -> str:
-    """The notes of the version that is installed for `python`. Versions before 0.4.0 have none."""
+    """The notes of the version that is installed for `python`."""
     argv = [python, "-I", "-X", "utf8", "-m", __name__, str(home), running_version]
     result = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
     return result.stdout
 
 
 if __name__ == "__main__":
-    sys.stdout.write(own_notes(Path(sys.argv[1]), sys.argv[2]))
+    sys.stdout.write(own_notes(Path(sys.argv[1])))

@@ -3,21 +3,20 @@
 import time
 
 from headworks.errors import Refused
-from headworks.operations.listener import Reporter
 from headworks.operations.platform_zone import PlatformZone
 from headworks.streams.client.interface import END, START
 
 EARLIEST, LATEST = "earliest", "latest"
 
 
-def parse_position(text: str, zone: PlatformZone, report: Reporter) -> tuple[int, int | None]:
+def parse_position(text: str, zone: PlatformZone) -> tuple[int, int | None]:
     """Parse `earliest`, `latest`, `17`, `10m` or `14:05` into a time in ms (or `START` or `END`) and an offset."""
     if text in (EARLIEST, LATEST):
         return (START if text == EARLIEST else END), None
     if text.isdecimal():
         return 0, int(text)
     try:
-        return round(zone.instant(text, time.time(), lambda warning: report(warning, "yellow")) * 1000), None
+        return round(zone.instant(text, time.time()) * 1000), None
     except Refused as error:
         raise Refused(
             f"cannot parse {text!r} as a topic position",

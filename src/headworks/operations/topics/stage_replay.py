@@ -58,7 +58,7 @@ def move_positions(
         raise Refused(f"cannot replay {name}: its source cannot be read again", hint=hint)
     in_topic = None
     if parse_address(spec.source).in_kafka and start != STORED:
-        in_topic = parse_position(start, PlatformZone(platform.zone, platform.edition), report)
+        in_topic = parse_position(start, PlatformZone(platform.zone))
     home = stage_history.stage_home(client.home, stage_history.load(client.home), platform.name, unit)
     request = Replay(spec, home, start, in_topic, allows_partial_windows=partial_windows)
     outcome = run_program(client.home, unit, launch, PROGRAM, request, shape=Outcome)

@@ -1,11 +1,11 @@
-"""Gives `/` and `//` their meaning, which depends on the version of the file, and reports doubtful quotients.
+"""Gives `/` and `//` their meaning, and reports a `//` that has kept a remainder.
 
-SQLite's `/` truncates the quotient of two integers. That is the meaning of `//`, as in DuckDB, and of `/` in version 1.
-Each change is a factor in front of the operator. `*` has the same precedence, so the factor applies to the whole
-dividend, and no result depends on where this module believes that an operand ends:
+SQLite's `/` truncates the quotient of two integers. That is the meaning of `//`, as in DuckDB. Each change is a factor
+in front of the operator. `*` has the same precedence, so the factor applies to the whole dividend, and no result
+depends on where this module believes that an operand ends:
 
-    a / b   →   a * 1.0 / b                                       version 2
-    a / b   →   a * iif(REMAINDER, headworks_doubt(0), 1) / b     version 1; the function returns 1
+    a / b    →   a * 1.0 / b
+    a // b   →   a * iif(REMAINDER, headworks_doubt(0), 1) / b     the function returns 1
 
 Read next: `record_query.py`, which applies this after all other rewrites.
 """
@@ -45,7 +45,7 @@ class _Division(NamedTuple):
 
 
 def divides(sql: str) -> bool:
-    """Whether a query has the operator `/`, whose result depends on the version of the file."""
+    """Whether a query has the operator `/`."""
     return "/" in words_of(normalized(sql))
 
 
@@ -64,19 +64,13 @@ def column_name(column: str) -> str:
 class Divisions:
     """The divisions of one query. Not thread-safe, but other threads may read `warnings`.
 
-    An operator is watched only until its first warning. `on_warning` should then have the query rewritten again.
+    They are watched only until the first warning. `on_warning` should then have the query rewritten again.
     """
 
-    def __init__(self, edition: int, on_warning: Callable[[], None]) -> None:
+    def __init__(self, on_warning: Callable[[], None]) -> None:
         self._on_warning = on_warning
-        self._keeps_remainder = edition >= 2
-        self._doubts: list[tuple[str, str]] = []  # the operator and the warning, by the number in the rewritten query
-        self._raised: dict[str, str] = {}  # the first warning for each operator
-
-    @property
-    def warnings(self) -> list[str]:
-        """About a `/` that has dropped a remainder, and a `//` that has kept one."""
-        return list(self._raised.values())
+        self._labels: list[str] = []  # of the watched divisions, by their number in the rewritten query
+        self.warnings: list[str] = []
 
     def register(self, create_function: Callable[..., None]) -> None:
         """Define the function that rewritten queries call, with the method of an SQLite connection."""
@@ -86,46 +80,38 @@ class Divisions:
         """A normalized query as it must run. It reports nothing if SQLite rejects the tests, as too deeply nested."""
         if "/" not in sql:
             return sql
-        plain = self._plain(sql)
+        plain = _plain(sql)
         watched = self._watched(sql)
         return watched if watched != plain and compiles(watched) else plain
 
     def _doubt(self, number: int) -> int:
-        operator, warning = self._doubts[number]
-        if operator not in self._raised:
-            self._raised[operator] = warning
+        if not self.warnings:
+            self.warnings = [advice(f"{self._labels[number]} kept a remainder", Remedy.TRUNCATE)]
             self._on_warning()
         return 1
 
-    def _operator(self, token: str) -> str:
-        if token == "/" and self._keeps_remainder:
-            return " * 1.0 /"
-        return "/" if token == "//" else token
-
-    def _plain(self, sql: str) -> str:
-        return TOKEN.sub(lambda token: self._operator(token[0]), sql)
-
     def _watched(self, sql: str) -> str:
         tests = {division.operator.start: self._test(sql, division) for division in _divisions(sql)}
-        return TOKEN.sub(lambda token: tests.get(token.start(), "") + self._operator(token[0]), sql)
+        return TOKEN.sub(lambda token: tests.get(token.start(), "") + _operator(token[0]), sql)
 
     def _test(self, sql: str, division: _Division) -> str:
-        """The factor that reports a doubtful quotient, or an empty string."""
+        """The factor that reports a remainder, or an empty string."""
         operator, start, end = division
-        is_exact = operator.word == "/" and self._keeps_remainder
-        if is_exact or operator.word in self._raised or end - start > WATCHED_CHARS_MAX:
+        if operator.word == "/" or self.warnings or end - start > WATCHED_CHARS_MAX:
             return ""
-        dividend, divisor = self._plain(sql[start : operator.start]), self._plain(sql[operator.end : end])
-        quotient, label = f"({dividend}) / ({divisor})", _label(sql[start:end])
-        if operator.word == "/":
-            condition = f"typeof({quotient}) = 'integer' and ({dividend}) % ({divisor})"
-            warning = advice(f"{label} dropped a remainder", Remedy.KEEP_REMAINDER)
-        else:
-            condition = f"{quotient} <> cast({quotient} as integer)"
-            warning = f"{label} kept a remainder, because `//` truncates only integers; use trunc(a / b)"
-        if (doubt := (operator.word, warning)) not in self._doubts:
-            self._doubts.append(doubt)
-        return f" * iif({condition}, headworks_doubt({self._doubts.index(doubt)}), 1) "
+        quotient = f"({_plain(sql[start : operator.start])}) / ({_plain(sql[operator.end : end])})"
+        label = _label(sql[start:end])
+        if label not in self._labels:
+            self._labels.append(label)
+        return f" * iif({quotient} <> cast({quotient} as integer), headworks_doubt({self._labels.index(label)}), 1) "
+
+
+def _plain(sql: str) -> str:
+    return TOKEN.sub(lambda token: _operator(token[0]), sql)
+
+
+def _operator(token: str) -> str:
+    return {"/": " * 1.0 /", "//": "/"}.get(token, token)
 
 
 def _label(expression: str) -> str:

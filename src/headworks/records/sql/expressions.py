@@ -63,7 +63,6 @@ class ColumnUsage(NamedTuple):
     miscompares_datetime: bool
     compared_with_times: dict[str, set[TimeOperand]]
     in_arithmetic: set[str]
-    in_integer_division: set[str]
     compared: set[str]
     compared_with_number: set[str]
     compared_with_string: set[str]
@@ -101,7 +100,7 @@ def usage_of(sql: str) -> ColumnUsage:
     has_star = stars > 0 or "natural" in tokens
     divides = "/" in tokens or "//" in tokens
     usage = ColumnUsage(
-        set(), has_star, is_filter, divides, miscompares_datetime(tokens), {}, *(set[str]() for _ in range(5))
+        set(), has_star, is_filter, divides, miscompares_datetime(tokens), {}, *(set[str]() for _ in range(4))
     )
     tokens = _unqualified(tokens)
     padded = ["", "", *tokens, "", "", ""]
@@ -114,8 +113,6 @@ def usage_of(sql: str) -> ColumnUsage:
             continue
         if {before, after} & _ARITHMETIC or (left in ("sum", "avg", "total", "round", "abs") and before == "("):
             usage.in_arithmetic.add(name)
-            if after == "/" and "." not in right and "." not in left:
-                usage.in_integer_division.add(name)
         elif {before, after} & _COMPARISONS:
             operand = left if before in _COMPARISONS else beyond if right in ("(", "-") else right
             usage.compared.add(name)

@@ -78,7 +78,7 @@ class RecordQuery:
     """Runs a query on single records. Not thread-safe.
 
     `types` holds the field types of the result's schema: 1 becomes true in a boolean, and 2.0 becomes 2 in an integer.
-    The columns of `lookups` must not change. `edition` is the version of the query's file.
+    The columns of `lookups` must not change.
 
     `reload` is called with the lookups that lack a row for a record. If it returns true, the query runs again.
     With `inherits_doubt`, results are marked as in `doubtful_readings.py`, unless the query reads `quality` itself.
@@ -91,7 +91,6 @@ class RecordQuery:
         lookups: LookupTables | None = None,
         reload: Callable[[Collection[str]], bool] = lambda _: False,
         *,
-        edition: int = 1,
         inherits_doubt: bool = False,
     ) -> None:
         self._lookups, self._reload = lookups, reload
@@ -105,7 +104,6 @@ class RecordQuery:
             state=self.state,
             lookups=self._database,
             on_strings=self._prepared.clear,
-            edition=edition,
         )
         self._inherits_doubt = inherits_doubt and not self._reader.is_filter and QUALITY not in self._reader.names
         self._earlier = {table: EarlierRows(self.state.columns_of(table)) for table in STATE_TABLES}
@@ -116,7 +114,7 @@ class RecordQuery:
         self._aggregates = self._reader.aggregates
         self._aggregates.register(self._database.create_function)
         register_conversions(self._database.create_function, self._reader.warn)
-        self._divisions = Divisions(edition, self._prepared.clear)
+        self._divisions = Divisions(self._prepared.clear)
         self._divisions.register(self._database.create_function)
         self._cursor, self._deadline = self._database.cursor(), 0.0
         self._batches_to_skip = 0

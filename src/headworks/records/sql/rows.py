@@ -152,7 +152,6 @@ class RowReader:
         state: StateReferences | None = None,
         lookups: QueryDatabase | None = None,
         on_strings: Callable[[], None] = lambda: None,
-        edition: int = 1,
     ) -> None:
         sql = normalized(sql)
         self.strings = StringColumns()
@@ -174,8 +173,6 @@ class RowReader:
         self._metadata = ("key",) * self._has_key + ("time",) + ("headers",) * self._has_headers + (*self._state,)
         self._shapes: dict[tuple[Any, ...], _Shape] = {}
         self._signatures = 0
-        truncated = self._usage.in_integer_division if edition == 1 else ()
-        self._divided: dict[str, set[type]] = {name: set() for name in truncated}
         keeps_tombstone = ALONE not in self.names and (self._binds_all or bool(self._required))
         plain = Layout((*self._metadata, ALONE), self._state, {}, False, self._binds_all, keeps_tombstone)
         self._plain = _Shape(plain, ())
@@ -341,10 +338,6 @@ class RowReader:
             is_payload or "typeof" in self.names or name in usage.in_arithmetic
         ):
             self.warn(f"`{column}` is not a string but is compared with one")
-        if name in self._divided and declared is None:
-            self._divided[name].add(kind)
-            if self._divided[name] >= {int, float}:
-                self.warn(f"`{column}` has integers and fractions, and integer division truncates; use 1.0 * {column}")
         if kind is int:
             return partial(self._integer, column, is_fractional and usage.divides)
         return int if kind is bool else partial(self._double, column) if kind is Decimal else None

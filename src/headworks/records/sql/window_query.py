@@ -70,17 +70,17 @@ def _gathered(chunks: Iterable[Chunk]) -> Iterator[Chunk]:
 class WindowQuery:
     """A query over the records of a window. Not thread-safe, but other threads may read `warnings`."""
 
-    def __init__(self, sql: str, *, edition: int = 1) -> None:
+    def __init__(self, sql: str) -> None:
         self._sql = normalized(sql)
         self._statements: dict[tuple[str, ...], str] = {}
-        self._reader = RowReader(sql, on_strings=self._statements.clear, edition=edition)
+        self._reader = RowReader(sql, on_strings=self._statements.clear)
         self._originals = self._original_columns()
         self._required = missing_columns(self._sql, METADATA_COLUMNS)
         self._database = connect("")
         self._database.execute(f"pragma cache_size = -{CACHE_KB}")
         self._reader.aggregates.register(self._database.create_function)
         register_conversions(self._database.create_function, self._reader.warn)
-        self._divisions = Divisions(edition, self._statements.clear)
+        self._divisions = Divisions(self._statements.clear)
         self._divisions.register(self._database.create_function)
         self._columns: dict[str, str] = {}  # by case-folded name
         self._types: dict[str, set[FieldType]] = {}

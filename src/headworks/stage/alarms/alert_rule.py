@@ -111,10 +111,10 @@ _decode, _encode = msgspec.msgpack.Decoder(KeySubject).decode, msgspec.msgpack.E
 class AlertRule:
     """A `Transform` from the records of a topic to the transitions of a rule. Other threads may read `alarms`."""
 
-    def __init__(self, spec: RuleSpec, topic: str, *, edition: int = 1, late_s: float = 0.0) -> None:
+    def __init__(self, spec: RuleSpec, topic: str, *, late_s: float = 0.0) -> None:
         self._expressions_digest = spec.expressions_digest
         spec, self.latest = without_latest(spec, late_s)
-        self._spec, self._topic, self._sql = spec, topic, Evaluator(spec, edition=edition)
+        self._spec, self._topic, self._sql = spec, topic, Evaluator(spec)
         settings = topic, spec.key, spec.by, spec.where, str(bool(spec.when)), *sorted(spec.labels)
         self.store = StateStore(f"rule {digest(*settings)}")
         self._definition = digest(*settings, self._expressions_digest, spec.listed_labels, str(spec.hold_fields))
@@ -133,8 +133,7 @@ class AlertRule:
         self._dropped = list[str]()
         self._started_at = time.time()
         self._arrived_at = dict[bytes, float]()  # wall clock, of the latest record of each key that has state
-        self._edition = edition
-        self._measurements = Measurements(spec, edition=edition)
+        self._measurements = Measurements(spec)
         self._undecided = UndecidedKeys(self._measurements)
         self.restore()
 
@@ -795,4 +794,4 @@ class AlertRule:
 
     def _alarm(self, key: bytes, subject: KeySubject) -> Alarm:
         name = None if key == _TOPIC else key_text(key[1:])
-        return alarm_of(self._spec, self._topic, name, subject, self._edition)
+        return alarm_of(self._spec, self._topic, name, subject)

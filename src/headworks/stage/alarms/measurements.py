@@ -32,7 +32,7 @@ class Measurement(NamedTuple):
 class Measurements:
     """The comparisons of `when`, followed by those of `until`."""
 
-    def __init__(self, spec: RuleSpec, *, edition: int = 1) -> None:
+    def __init__(self, spec: RuleSpec) -> None:
         self._when = Predicate(spec.when or "null")
         self._until = Predicate(spec.until) if spec.until else None
         self._count = len(self._when.comparisons)
@@ -40,7 +40,6 @@ class Measurements:
         self._fields = [comparison.fields for comparison in self._comparisons]
         self._bare_readings = {item.reading: bare_field(item.reading) for item in self._comparisons}
         self.has_limit_fields = any(len(fields) > 1 for fields in self._fields[: self._count])
-        self._edition = edition
         self.invalid = InvalidReadings(spec)
         self._sql: Sql | None = None
         self._last: tuple[Record, list[Measurement]] | None = None
@@ -55,7 +54,7 @@ class Measurements:
                 f"({item.limit or 'null'}) as limit{n}"
                 for n, item in enumerate(self._comparisons)
             )
-            self._sql = Sql(f"select {', '.join(columns)} from records", edition=self._edition)
+            self._sql = Sql(f"select {', '.join(columns)} from records")
         rows = self._sql.apply("", 0, [record]).records
         row = (decode_fields(rows[0].value) if rows else None) or {}
         measurements = [

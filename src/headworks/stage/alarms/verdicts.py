@@ -73,8 +73,8 @@ def _mask_table(codes: tuple[int, ...]) -> bytes:
 class Evaluator(Sql):
     """The query of a rule."""
 
-    def __init__(self, spec: RuleSpec, *, edition: int = 1) -> None:
-        super().__init__(spec.sql, edition=edition)
+    def __init__(self, spec: RuleSpec) -> None:
+        super().__init__(spec.sql)
         self._spec = spec
         self._columns = usage_of(normalized(spec.sql)).names
         self._subject_columns = usage_of(normalized(f"select {spec.by or 'null'}\n")).names

@@ -76,16 +76,15 @@ def ended(violation: Violation, wall_at: float, outcome: str) -> Violation:
     return replace(violation, resolved_at=wall_at, outcome=outcome)
 
 
-def alarm_of(spec: RuleSpec, topic: str, name: str | None, subject: KeySubject, edition: int) -> Alarm:
+def alarm_of(spec: RuleSpec, topic: str, name: str | None, subject: KeySubject) -> Alarm:
     """The alarm of a key, or of the whole topic if `name` is None."""
     text = alarm_text(spec, topic, name, subject.sample)
     if (violation := subject.violation) is None:
         return Alarm(name or "", text)
-    if edition > 1:
-        text = violation.headline or text
+    text = violation.headline or text
     ended_at = violation.resolved_at or inf
     past_until_at = ended_at if violation.raised_at - ended_at >= LATE_S else 0.0
-    occurrence = Occurrence(violation.serial, violation.raised_at, edition > 1, violation.since_at, past_until_at)
+    occurrence = Occurrence(violation.serial, violation.raised_at, violation.since_at, past_until_at)
     return Alarm(name or "", text, occurrence, violation.record_key, violation.label_candidates)
 
 

@@ -11,7 +11,6 @@ from headworks.connector_api.claims import digest
 from headworks.errors import Error
 from headworks.model.stage.specs import MIXED_QUERIES, QUERY_FACT
 from headworks.records.captured_changes import change_of
-from headworks.records.sql.divisions import divides
 from headworks.stage import memory
 from headworks.streams.log.record_batch import Record
 
@@ -21,9 +20,8 @@ RETRY_S = 300.0  # each failed attempt delays the stage
 class QueryWatch:
     """Serves one delivery. Whitespace in the query is ignored."""
 
-    def __init__(self, sql: str, *, edition: int = 1) -> None:
-        meaning = [f"version {edition}"] if edition > 1 and divides(sql) else []
-        self._digest = digest(*sql.split(), *meaning)
+    def __init__(self, sql: str) -> None:
+        self._digest = digest(*sql.split())
         self._fact = ""  # empty until it has been compared
         self._retry_at = 0.0
 

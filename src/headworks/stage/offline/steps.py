@@ -191,7 +191,7 @@ class WindowStep:
     """A stage with a window. `schema` is that of its target."""
 
     def __init__(self, spec: StageSpec, env: Mapping[str, str], schema: TopicSchema | None) -> None:
-        self._query = WindowQuery(spec.sql, edition=spec.edition)
+        self._query = WindowQuery(spec.sql)
         self._grid = grid_of(spec.window_s, env)
         self._windows = Windows(self._grid, round(spec.late_s * 1000), {})
         self._skipped = SkippedPeriods(spec.sql, self._grid)

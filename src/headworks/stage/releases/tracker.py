@@ -63,7 +63,7 @@ def transform_digest(route: Route, code: str) -> str:
     uses_files = spec.program or spec.plugin or len(spec.lookups) > len(spec.lookup_topics)
     settings = (spec.sql, spec.fields, spec.tags, spec.window_s, spec.late_s, spec.state, spec.lookup_topics)
     ends = (strip_credentials(spec.source), route.target.options)
-    text = msgspec.json.encode((settings, spec.behaviours, ends), order="sorted").decode()
+    text = msgspec.json.encode((settings, ends), order="sorted").decode()
     return digest(text, code if uses_files else "")
 
 

@@ -162,7 +162,7 @@ class StatefulSql(Sql):
     """A SELECT on each record and the earlier ones of its key. A record that fails leaves the state unchanged."""
 
     def __init__(self, stage: StageSpec, types: FieldTypes, lookups: Lookups | None, store: StateStore) -> None:
-        super().__init__(stage.sql, types, lookups, edition=stage.edition)
+        super().__init__(stage.sql, types, lookups)
         spec = stage.state or StateSpec()
         self._store, self._spec, self._notices = store, spec, Notices()
         self._expire_ms = spec.expire_s * 1000 or float("inf")

@@ -112,11 +112,9 @@ class Unchanged:
 class Sql:
     """A SELECT on each record. `types`: the field types in the schema of the target."""
 
-    def __init__(
-        self, sql: str, types: FieldTypes = NO_TYPES, lookups: Lookups | None = None, *, edition: int = 1
-    ) -> None:
+    def __init__(self, sql: str, types: FieldTypes = NO_TYPES, lookups: Lookups | None = None) -> None:
         self.lookups = lookups
-        self._new_query = partial(RecordQuery, sql, types, edition=edition, inherits_doubt=True)
+        self._new_query = partial(RecordQuery, sql, types, inherits_doubt=True)
         self._query = self._new_query()
         self._coverage = Coverage(self._query.sql)
 

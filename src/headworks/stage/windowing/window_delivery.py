@@ -48,7 +48,7 @@ class WindowDelivery(Delivery):
     def __init__(self, name: str, ends: Ends, route: Route) -> None:
         super().__init__(name, ends._replace(every_s=0.0), Unchanged())
         self._round_interval_s = ends.every_s  # reading never pauses, since it causes no writes
-        self._route, self._query = route, WindowQuery(route.spec.sql, edition=route.spec.edition)
+        self._route, self._query = route, WindowQuery(route.spec.sql)
         self.delay_s += route.spec.window_s + route.spec.late_s + ends.every_s
         self._grid = grid_of(route.spec.window_s, os.environ)
         self._skipped = SkippedPeriods(route.spec.sql, self._grid)

@@ -23,6 +23,7 @@ class SqliteSnapshot:
 
     def __init__(self, path: Path) -> None:
         self._path = path
+        self.format = 0  # known after `take`
         try:
             self._db = connect(path, read_only=True)
         except sqlite3.Error as error:
@@ -33,7 +34,8 @@ class SqliteSnapshot:
         try:
             self._db.execute(f"PRAGMA busy_timeout = {LOCK_TIMEOUT_S * 1000:.0f}")
             self._db.execute("BEGIN")
-            self._db.execute("SELECT rev FROM meta").fetchone()  # the transaction begins with the first read
+            row = self._db.execute("SELECT format FROM meta").fetchone()  # the transaction begins with the first read
+            self.format = row[0] if row else 0
         except sqlite3.Error as error:
             raise translate_error(error, f"read the store {self._path}") from error
 

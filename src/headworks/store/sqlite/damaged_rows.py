@@ -25,7 +25,6 @@ from headworks.store.sqlite.tables import (
     checksum,
     connect,
     decode_events,
-    has_checksums,
     row_of,
     run,
 )
@@ -41,9 +40,7 @@ OnDamage = Callable[[Entry, bool], None]  # a damaged entry, and whether it was 
 
 
 def is_intact(db: sqlite3.Connection) -> bool:
-    """Whether all checksums are correct. True for a store without checksums."""
-    if not has_checksums(db):
-        return True
+    """Whether all checksums are correct."""
     try:
         return not db.execute(f"SELECT 1 FROM entry WHERE crc IS NOT checksum({ENTRY}) LIMIT 1").fetchone()
     except sqlite3.DatabaseError:  # a row that SQLite cannot decode
@@ -81,13 +78,11 @@ def _entry_at(db: sqlite3.Connection, query: str, offset: int) -> tuple[Entry, i
 def _entry(key: bytes, value: bytes = b"", *numbers: int | None) -> tuple[Entry, int]:
     *others, crc = numbers or (0, 0, 0, 0, 0)
     entry = Entry(key.decode(errors="replace"), value, *(number or 0 for number in others))
-    return entry, row_of(entry)[-1] if crc is None else crc  # None: not written since format 1
+    return entry, row_of(entry)[-1] if crc is None else crc  # a row without a checksum is trusted
 
 
 def damaged_history(db: sqlite3.Connection) -> list[tuple[int, list[str], bytes]]:
-    """The revision, readable keys and raw bytes of each history row with a bad checksum. Format 1 has no checksums."""
-    if not has_checksums(db):
-        return []
+    """The revision, readable keys and raw bytes of each history row with a bad checksum."""
     rows = db.execute(f"SELECT {CHANGE} FROM history WHERE crc + 0 <> checksum({CHANGE})")
     return [(rev, [event.key for event in _events(body)], body) for rev, body in rows]
 

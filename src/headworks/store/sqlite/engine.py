@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from headworks.errors import Unavailable
 from headworks.store.errors import NotSent, Unknown
@@ -54,8 +55,7 @@ class Options(Struct, frozen=True, kw_only=True):
     """`owner_timeout_s`: how long to wait for the lock of a killed owner.
 
     History is kept for `history_s` or `history_revs`, whichever is longer, up to `history_bytes`. `on_damage` is called
-    for each damaged entry. `keep_format` keeps the store readable by an older version. For `headroom_bytes`, see
-    `file_space.py`.
+    for each damaged entry. For `headroom_bytes`, see `file_space.py`.
     """
 
     owner_timeout_s: float = 10.0
@@ -66,7 +66,6 @@ class Options(Struct, frozen=True, kw_only=True):
     headroom_bytes: int = 0
     lease_ttl_s_min: float = 2.0
     on_damage: OnDamage = lambda entry, restored: None
-    keep_format: bool = False
 
 
 class Sqlite:
@@ -75,7 +74,7 @@ class Sqlite:
     def __init__(self, directory: Path, lock: int, options: Options) -> None:
         path = directory / FILE
         self._lock = lock
-        self._db = open_with_reserve(path, keep_format=options.keep_format)
+        self._db = open_with_reserve(path)
         self.limits = Limits(
             "embedded",
             ops_max=400_000,  # a turn may change the state of 100,000 instances
@@ -154,9 +153,10 @@ class Sqlite:
     async def compact(self, rev: int) -> None:
         await self._run(Job(lambda tables: tables.compact(rev)), self.limits.timeout_s)
 
-    async def set_format(self, number: int) -> None:
-        """Durably switch between the current formats; see `model/home_format.py`."""
-        await self._run(Job(lambda tables: tables.set_format(number)), self.limits.timeout_s)
+    async def migrate(self, txn: Txn, format: int) -> None:
+        """Commit the writes of a migration and its format atomically; see `model/home_format.py`."""
+        await self._run(Job(lambda tables: tables.migrate(txn, format)), self.limits.timeout_s)
+        self.limits = replace(self.limits, format=format)
 
     async def status(self) -> Status:
         self._check_open()

@@ -27,7 +27,7 @@ VACUUM_FREE_BYTES_MIN = 8 << 20
 VACUUM_USED_BYTES_MAX = 128 << 20  # writes wait while this much is copied
 
 
-def open_with_reserve(path: Path, *, keep_format: bool) -> sqlite3.Connection:
+def open_with_reserve(path: Path) -> sqlite3.Connection:
     """Like `open_database`, also on a full disk. SQLite reallocates the index, so another writer can make it fail."""
     log, index = Path(f"{path}-wal"), Path(f"{path}-shm")
     for _ in range(OPEN_ATTEMPTS):
@@ -38,8 +38,8 @@ def open_with_reserve(path: Path, *, keep_format: bool) -> sqlite3.Connection:
         if _size_bytes(index) < INDEX_BYTES:  # so no connection uses it
             disk_reserve.take(index, INDEX_BYTES)
         with suppress(sqlite3.OperationalError):
-            return open_database(path, keep_format=keep_format)
-    return open_database(path, keep_format=keep_format)
+            return open_database(path)
+    return open_database(path)
 
 
 def _size_bytes(path: Path) -> int:

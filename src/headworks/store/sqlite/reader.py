@@ -21,7 +21,6 @@ from headworks.store.sqlite.tables import (
     checksum,
     connect,
     decode_events,
-    has_checksums,
     newest,
     translate_error,
     used_bytes,
@@ -36,7 +35,7 @@ HISTORY_BYTES_MAX = 4 << 20
 class Reader:
     def __init__(self, path: Path, quota_bytes: int) -> None:
         self._db = connect(path, read_only=True)
-        self._change = f"{CHANGE}, {'crc + 0' if has_checksums(self._db) else 'NULL'}"
+        self._change = f"{CHANGE}, crc + 0"
         self._quota_bytes = quota_bytes
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="store-read")
 

@@ -10,7 +10,6 @@ Each event holds the previous entry, so an old state is the latest one with late
 deletes the oldest rows.
 
 Each row of `entry` and `history` has a checksum of its other columns, to detect disk corruption (`damaged_rows.py`).
-Format 1 has none, and is kept while an older version may still need to open the store (`model/home_format.py`).
 
 `Tables` belongs to the writer thread, which calls `begin`, any number of `txn`, then `commit`. A transaction is
 rejected before its first write, so a rejection does not affect the rest of its group.
@@ -29,9 +28,9 @@ import google_crc32c
 import msgspec
 
 from headworks.errors import Corrupt, Error, Unavailable
-from headworks.model.home_format import FORMAT, LATEST_FORMAT
+from headworks.model.home_format import FORMAT
 from headworks.store.changes import deletion, plan_changes
-from headworks.store.errors import LeaseNotFound, QuotaExceeded, TooLarge
+from headworks.store.errors import LeaseNotFound, OldTables, QuotaExceeded, TooLarge
 from headworks.store.sqlite.lease_timers import LeaseTimers
 from headworks.store.types import (
     Batch,
@@ -54,6 +53,7 @@ from headworks.store.validation import below
 
 ROWS_PER_CLEANUP = 5_000
 ONE_BY_ONE_MAX = 8
+TABLES_FORMAT = 3  # the first home format with these tables
 
 SCHEMA = """
 CREATE TABLE meta (id INTEGER PRIMARY KEY CHECK (id = 1), format INTEGER NOT NULL, store_id TEXT NOT NULL,
@@ -68,14 +68,8 @@ CREATE INDEX entry_lease ON entry (lease) WHERE lease <> 0;
 """
 ENTRY = "key, value, create_rev, mod_rev, version, lease"
 CHANGE = "rev, CAST(events AS BLOB)"  # even if corruption has turned it into text
-FROM_FORMAT_1 = """ -- `damaged_rows.py` adds the checksums
-ALTER TABLE history ADD COLUMN crc INTEGER;
-ALTER TABLE entry ADD COLUMN crc INTEGER;
-DROP TABLE idem;
-"""
 PUT = "INSERT OR REPLACE INTO entry VALUES (?, ?, ?, ?, ?, ?, ?)"
 PUT_CHANGE = "INSERT OR REPLACE INTO history VALUES (?, ?, ?)"
-PUT_1, PUT_CHANGE_1 = PUT.replace("?, ", "", 1), PUT_CHANGE.replace("?, ", "", 1)  # in format 1
 
 encode = msgspec.msgpack.Encoder().encode
 decode_events = msgspec.msgpack.Decoder(tuple[Event, ...]).decode
@@ -117,13 +111,8 @@ def translate_error(error: sqlite3.Error | OSError, action: str) -> Error:
     return Unavailable(f"cannot {action}: {error}", hint="check the free disk space and write permissions")
 
 
-def has_checksums(db: sqlite3.Connection) -> bool:
-    """False for a store of format 1."""
-    return bool(db.execute("SELECT 1 FROM pragma_table_info('entry') WHERE name = 'crc'").fetchone())
-
-
-def prepare(db: sqlite3.Connection, *, keep_format: bool = False) -> None:
-    """Create the schema, or migrate an older format unless `keep_format` is set. Rejects newer and foreign files."""
+def prepare(db: sqlite3.Connection) -> None:
+    """Create the schema, or check the format of an existing one. Rejects newer and foreign files."""
     if db.execute("SELECT count(*) FROM sqlite_master").fetchone() == (0,):
         db.execute("BEGIN IMMEDIATE")
         run(db, SCHEMA + ENTRY_SCHEMA)
@@ -131,16 +120,10 @@ def prepare(db: sqlite3.Connection, *, keep_format: bool = False) -> None:
         db.execute("COMMIT")
     row = db.execute("SELECT format FROM meta").fetchone()
     format = row[0] if row is not None else 0
-    if format not in range(1, LATEST_FORMAT + 1):
-        raise Corrupt(
-            f"cannot read the store: it has format {format}, but this version supports format {LATEST_FORMAT}"
-        )
-    if format < FORMAT and not keep_format:
-        db.execute("BEGIN IMMEDIATE")
-        if format == 1:
-            run(db, FROM_FORMAT_1)
-        db.execute("UPDATE meta SET format = ?", (FORMAT,))
-        db.execute("COMMIT")
+    if format not in range(1, FORMAT + 1):
+        raise Corrupt(f"cannot read the store: it has format {format}, but this version supports format {FORMAT}")
+    if format < TABLES_FORMAT:
+        raise OldTables(f"cannot read the store: its format {format} needs a migration", hint="run `hw up`")
 
 
 def run(db: sqlite3.Connection, script: str) -> None:
@@ -149,12 +132,12 @@ def run(db: sqlite3.Connection, script: str) -> None:
         db.execute(statement)
 
 
-def open_database(path: Path, *, keep_format: bool = False) -> sqlite3.Connection:
+def open_database(path: Path) -> sqlite3.Connection:
     """Open or create a store for writing. Only the owner may read the files."""
     path.touch(mode=0o600)
     db = connect(path)
     try:
-        prepare(db, keep_format=keep_format)
+        prepare(db)
     except BaseException:
         db.close()
         raise
@@ -179,9 +162,6 @@ class Tables:
             "SELECT store_id, epoch, rev, compact_rev FROM meta"
         ).fetchone()
         self.place = Token(store_id, epoch, rev)
-        self._columns = None if has_checksums(db) else -1  # format 1 omits the last column, the checksum
-        self._put, self._put_change = (PUT, PUT_CHANGE) if has_checksums(db) else (PUT_1, PUT_CHANGE_1)
-        self._previous_token = self.place
         self._size_bytes: int | None = None  # estimate for the current group; None until measured
         self.beats = LeaseTimers(dict(db.execute("SELECT id, ttl_s FROM lease")))
 
@@ -232,9 +212,10 @@ class Tables:
         if events := [deletion(entry, rev) for entry in self._leased(lease)]:
             self._write(events)
 
-    def set_format(self, number: int) -> None:
-        """Switch between the current formats, which have the same tables."""
-        self.db.execute("UPDATE meta SET format = ? WHERE format >= ?", (number, FORMAT))
+    def migrate(self, txn: Txn, format: int) -> None:
+        """Apply the writes of a migration together with the format that they produce."""
+        self.txn(txn)
+        self.db.execute("UPDATE meta SET format = ?", (format,))
 
     def compact(self, rev: int) -> None:
         """Compact the history up to `rev`, leaving `tidy` to delete the rows in batches. Deleting all rows at once is
@@ -320,10 +301,10 @@ class Tables:
         if deleted:
             self.db.executemany("DELETE FROM entry WHERE key = ?", deleted)
         if rows:
-            self.db.executemany(self._put, [row[: self._columns] for row in rows])
+            self.db.executemany(PUT, rows)
         rev = self.place.rev + 1
         body = encode(events)
-        self.db.execute(self._put_change, (rev, body, checksum(rev, body))[: self._columns])
+        self.db.execute(PUT_CHANGE, (rev, body, checksum(rev, body)))
         self.written_bytes += 2 * len(body)
         self.history_bytes += len(body)
         self._size_bytes = self._size_bytes and self._size_bytes + len(body)

@@ -9,6 +9,8 @@ the journals. Requests are included when they open and close, not at each step i
 
 Values may have any size: large ones are chunked (`large_entries.py`), and a turn that exceeds the store's transaction
 limit is split into several transactions.
+
+The state of an older home is converted when it is loaded (`migrations/state.py`).
 """
 
 import asyncio
@@ -16,23 +18,25 @@ import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
+from pathlib import Path
 
 import msgspec
 
-from headworks.config.required_format import required_format
 from headworks.core.turn import Turn
 from headworks.errors import Unavailable
 from headworks.foundation.sizes import batches
 from headworks.host.process_log import log
 from headworks.model import codec
 from headworks.model.events import HistoryEvent
-from headworks.model.home_format import FORMAT, stored_specs
-from headworks.model.keys import OUTBOX, PLATFORM_KEY, RESERVED_PREFIXES, names_in, outbox_key, request_in, turn_in
+from headworks.model.home_format import FORMAT
+from headworks.model.keys import OUTBOX, RESERVED_PREFIXES, outbox_key, request_in, turn_in
 from headworks.model.state import Request, State
 from headworks.store import Op, Put, Store
 from headworks.store.errors import NotSent
+from headworks.store.types import Txn
 from headworks.system.journals.event_history import Batch, History
 from headworks.system.loop.large_entries import Chunks
+lazy from headworks.migrations.state import ConvertedState
 lazy from headworks.store.sqlite.engine import Sqlite
 
 PART_BYTES_MAX = 200_000
@@ -52,14 +56,16 @@ class Part(msgspec.Struct, frozen=True):
 class StateStore:
     """Reads the state once and writes every turn."""
 
-    def __init__(self, store: Store, history: History) -> None:
+    def __init__(self, store: Store, history: History, home: Path, *, is_on_trial: bool = False) -> None:
+        self._home = home
+        self._is_on_trial = is_on_trial
         self._store = store
         self._history = history
         self._chunks = Chunks(store.limits.value_bytes_max)
         self._statuses: dict[str, str] = {}  # of requests, as last published
         self._turn = history.newest_turn
         self._outbox: deque[Batch] = deque()  # batches for `publish` to pass to the journals
-        self._format = max(store.limits.format, FORMAT)
+        self._uncommitted: ConvertedState | None = None  # during a trial, the store keeps its older format
         self.trouble = ""  # why commits are currently failing
         self.on_trouble: Callable[[str], None] = lambda problem: None
         self.commits = 0
@@ -80,9 +86,32 @@ class StateStore:
             self._outbox.append(_batch(number, parts))
             self._turn = max(self._turn, number)
         self.publish()
-        state = codec.decode_state((key, value) for key, value in entries if not key.startswith(f"{OUTBOX}/"))
+        entries = [(key, value) for key, value in entries if not key.startswith(f"{OUTBOX}/")]
+        state = await self._migrated(entries) if self._store.limits.format < FORMAT else codec.decode_state(entries)
         self._statuses = {request.id: request.status for request in state.requests.values()}
         return state
+
+    async def _migrated(self, entries: list[tuple[str, bytes]]) -> State:
+        """Convert the state of an older home. One transaction stores it, so an interruption leaves the old state."""
+        converted = ConvertedState(self._home, entries)
+        converted.update_queries()
+        if self._is_on_trial:
+            self._uncommitted = converted
+            return converted.state
+        converted.update_files()
+        ops = [op for key in sorted(converted.keys) for op in self._write(converted.state, key)]
+        engine, old_format = self._store.engine, self._store.limits.format
+        assert isinstance(engine, Sqlite)
+        await self._commit(partial(engine.migrate, Txn(then=tuple(ops)), FORMAT))
+        log(f"migrated the home directory from format {old_format} to {FORMAT}")
+        return converted.state
+
+    def _write(self, state: State, key: str) -> list[Op]:
+        """The operations that store or delete an entry of the state."""
+        value = codec.encode_entry(state, key)
+        if self._uncommitted is not None:
+            key, value = self._uncommitted.in_old_format(key, value)
+        return self._chunks.write(key, value)
 
     async def commit(self, turn: Turn) -> None:
         """Store the changes of the turn, with its events in the outbox; return once they are durable."""
@@ -93,19 +122,9 @@ class StateStore:
             parts = {outbox_key(self._turn, index): part for index, part in enumerate(group)}
             changes += [self._chunks.write(key, msgspec.json.encode(part)) for key, part in parts.items()]
             self._outbox.append(_batch(self._turn, parts))
-        changes += [self._chunks.write(key, codec.encode_entry(turn.state, key)) for key in sorted(turn.writes)]
-        needed = self._format
-        if not self.commits or PLATFORM_KEY in turn.writes or names_in(turn.writes, "specs", "previous", "releases"):
-            needed, _ = required_format(stored_specs(turn.state))
-        await self._set_format(max(needed, self._format))  # raise the format before the write, lower it afterwards
+        changes += [self._write(turn.state, key) for key in sorted(turn.writes)]
         for ops in self._transactions(changes):
             await self._commit(partial(self._store.txn, (), ops, timeout_s=COMMIT_TIMEOUT_S))
-        await self._set_format(needed)
-
-    async def _set_format(self, number: int) -> None:
-        if number != self._format and isinstance(engine := self._store.engine, Sqlite):
-            await self._commit(partial(engine.set_format, number))
-            self._format = number
 
     def publish(self) -> None:
         """Pass all committed events on to the journals."""

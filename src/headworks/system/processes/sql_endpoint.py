@@ -47,7 +47,7 @@ class SqlEndpoint:
         platform = self._controller.state.spec
         if platform is None or platform.sql is None:
             return None
-        settings = (msgspec.json.encode(platform.sql).decode(), platform.zone if platform.edition >= 2 else "UTC")
+        settings = (msgspec.json.encode(platform.sql).decode(), platform.zone)
         return ProcessSpec(
             folder=self._home / Layout.SQL_FOLDER,
             module="headworks.historian.endpoint",

@@ -9,7 +9,6 @@ lazy import grp  # Windows lacks it
 
 from headworks.foundation.procfs import tcp_sockets
 from headworks.host.processes import arguments, process_tree
-from headworks.model.compatibility import used_settings
 from headworks.model.supervision.proxy import ServiceProxy
 from headworks.model.supervision.routes import Route
 from headworks.native.accounts import account_named, effective_uid
@@ -20,11 +19,6 @@ from headworks.system.cluster.ports.nginx_control import NginxControl
 from headworks.system.cluster.ports.published_ports import GRACE_S, RANK
 from headworks.system.processes.own_process import OwnProcess, ProcessSpec
 from headworks.system.proxy.configuration import EDGE, HOLD, ROUTER, nginx_conf
-
-
-def _needs_current_edge(proxy: ServiceProxy) -> bool:
-    """Whether it has a setting that version 0.2.0, which introduced the proxy, must not ignore."""
-    return any(not setting.ignorable for setting in used_settings(proxy))
 
 
 def _worker_user() -> str:
@@ -69,7 +63,7 @@ class ProxyTier:
             for route in routes
         )
         is_same = all(part in text for part in chain(*parts, (route.certificate for route in routes)))
-        is_same &= text.count("server {  #") == len(routes) and not any(map(_needs_current_edge, claims))
+        is_same &= text.count("server {  #") == len(routes)
         ports = {route.port for route in routes}
         return is_same and any(tcp.port in ports and tcp.peer_port and tcp.inode for tcp in tcp_sockets())
 

@@ -411,7 +411,6 @@ class LocalMember:
             for unit in filter(None, map(before.unit, units)):
                 if unit.replica_of != self._name and not self._definition.is_origin(self._own_member(self._definition)):
                     raise Refused(f"a unit named {unit.name} exists", hint="rename it in platform.yaml")
-            validate.check_format(event, limits, context.home)
             spec, now = with_replica(before, event), context.clock.now()
             if problem := await asyncio.to_thread(validate.problem_of, before, spec, now, limits.value_bytes_max):
                 raise Refused(problem)

@@ -10,14 +10,12 @@ Called by `api/supervision/requests.py`, `api/deployment/config.py` and `startup
 
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from graphlib import CycleError
-from pathlib import Path
 from typing import Any
 
 import msgspec
 
-from headworks.config.required_format import required_format
 from headworks.config.run_environment import reads_arguments
 from headworks.core.apply_config import use_spec
 from headworks.core.decide import decide
@@ -27,9 +25,8 @@ from headworks.core.supervision.operator_requests import BACKFILL_MAX
 from headworks.core.turn import step
 from headworks.errors import Conflict, Refused
 from headworks.home import Layout
-from headworks.host.platform_versions import versions_of
 from headworks.model.events import ConfigApplied, Event, Requested, UpgradeRequested
-from headworks.model.home_format import CHUNKED_FORMAT, FORMAT, needs_newer
+from headworks.model.home_format import FORMAT
 from headworks.model.keys import RESERVED_PREFIXES
 from headworks.model.limits import (
     ARGUMENTS_BYTES_MAX,
@@ -52,7 +49,6 @@ from headworks.model.state import Now, Request, State
 from headworks.model.supervision.volumes import is_volume_name
 from headworks.names import unit_of
 from headworks.store import Limits
-from headworks.store.sqlite.backup import format_of
 from headworks.store.validation import check_prefix
 from headworks.streams.log.topic_metadata import check as check_topic
 from headworks.system.requests.renamed_stages import check_renamed
@@ -156,39 +152,18 @@ def check_request(state: State, request: Request, now: Now) -> None:
             raise Refused(f"cannot backfill {BACKFILL_MAX} or more runs at once", hint="choose a shorter range")
 
 
-def check_format(event: Event, limits: Limits, home: str) -> None:
-    """Raise Conflict if the previous version could not read the event, while a rollback to it is still possible."""
-    problem = needs_newer(event, limits.format)
-    is_large = limits.format < CHUNKED_FORMAT and isinstance(event, Requested)
-    if is_large and len(msgspec.json.encode(event)) > limits.value_bytes_max:
-        problem = f"entries of more than {limits.value_bytes_max // 1024} KiB"
-    if problem:
-        raise _trial_conflict(problem)
-    if isinstance(event, ConfigApplied):
-        check_settings(event.spec, home)
-    elif isinstance(event, UpgradeRequested) and event.release is not None:
-        check_settings(event.release.spec, home, event.release.elsewhere.values())
+def check_format(event: Event, limits: Limits) -> None:
+    """Refuse an event with new settings during a trial."""
+    if isinstance(event, ConfigApplied) or (isinstance(event, UpgradeRequested) and event.release is not None):
+        check_not_on_trial(limits)
 
 
-def check_settings(spec: PlatformSpec, home: str, elsewhere: Iterable[UnitSpec] = ()) -> None:
-    """Raise Conflict if storing a spec, with its units on other nodes, would prevent a rollback during a trial."""
-    needed, owner = required_format([spec, *elsewhere])
-    if needed > FORMAT and _is_on_trial(home) and format_of(Path(home, Layout.STORE_FILE)) < needed:
-        raise _trial_conflict(f"the settings of {owner}")
-
-
-def _trial_conflict(feature: str) -> Conflict:
-    message = (
-        f"cannot persist the change yet: Headworks may still roll back to a version that does not support {feature}"
-    )
-    hint = "try again after the trial period of the new Headworks version; see `hw versions`"
-    return Conflict(message, hint=hint, code="version_on_trial")
-
-
-def _is_on_trial(home: str) -> bool:
-    versions = versions_of(home)
-    current = versions.get(versions.current) if versions is not None else None
-    return current is not None and current.state == "trial"
+def check_not_on_trial(limits: Limits) -> None:
+    """Raise Conflict while the home keeps the format of the previous version, which may take over again."""
+    if limits.format < FORMAT:
+        message = "cannot change the configuration yet: Headworks may still roll back to its previous version"
+        hint = "try again after the trial period of the new version; see `hw versions`"
+        raise Conflict(message, hint=hint, code="version_on_trial")
 
 
 def _check_reason(reason: Any) -> None:

@@ -66,6 +66,15 @@ def previous_release(app: str, history: History) -> int:
     return number
 
 
+def check_usable(release: Release) -> None:
+    """Refuse to activate a release that a migration could not convert."""
+    if release.unusable:
+        hint = "correct its files as the changelog describes, and apply or deploy them again"
+        raise Refused(
+            f"cannot activate {release.app} {release.name}: {release.unusable}", hint=hint, code="bad_release"
+        )
+
+
 def check_rollback(history: History, target: Release) -> None:
     """Refuse a release whose migrations may not have succeeded, because a rollback runs no tasks."""
     units = {**target.spec.units, **target.elsewhere}
@@ -83,6 +92,8 @@ def check_transition(
     `placed` is False for a cluster release whose units have no nodes yet.
     """
     app = new.app
+    if app not in state.deployments or new.number != state.deployments[app].current:
+        check_usable(new)
     _check_sources(state, app, new)
     state = state.copy()
     state.releases[new.id] = new

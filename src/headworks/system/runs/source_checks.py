@@ -14,7 +14,7 @@ from pathlib import Path
 
 import msgspec
 
-from headworks.config.behaviour.affected import has_live_source
+from headworks.connector_api.stage_ends import has_live_source
 from headworks.core.draft import instances_of
 from headworks.core.releases import upgrade_gate
 from headworks.foundation import files
@@ -135,7 +135,8 @@ class SourceChecks:
         return deployment is not None and upgrade_gate.awaits_sources(state, deployment, self._controller.now())
 
     def _compare(self, comparisons: Mapping[str, Comparison], waited_s: float) -> SourceCheck:
-        state, shortfalls, required = self._controller.state, dict[str, Shortfall](), set[str]()
+        state = self._controller.state
+        shortfalls = dict[str, Shortfall]()
         for name, comparison in comparisons.items():
             unit, stage = state.unit(name), self._devices.stages.get(name)
             if unit is None or not _is_checked(state, unit):
@@ -143,20 +144,18 @@ class SourceChecks:
             problem, run = self._devices.problem_of(name), _current_run(state, name)
             if shortfall := comparison.shortfall(stage, problem, run, self._devices.clock()):
                 shortfalls[name] = shortfall
-            if _requires_readings(unit):
-                required.add(name)
-        return result_of(shortfalls, required, waited_s)
+        return result_of(shortfalls, waited_s)
 
 
-def result_of(shortfalls: Mapping[str, Shortfall], required: set[str], waited_s: float) -> SourceCheck:
-    """A shortfall that outlasts the wait fails the release if its source is `required`, and is otherwise a warning.
+def result_of(shortfalls: Mapping[str, Shortfall], waited_s: float) -> SourceCheck:
+    """A source that is still lost after the wait fails the release. Any other shortfall is a warning.
 
-    A required source that is still starting may yet be lost, so the wait for it must not be cut short.
+    A source that is still starting may yet be lost, so the wait for it must not be cut short.
     """
-    lost = {name: item for name, item in shortfalls.items() if item.kind == "lost" and name in required}
+    lost = {name: item for name, item in shortfalls.items() if item.kind == "lost"}
     if lost and waited_s >= WAIT_S:
         return SourceCheck("failed", _describe(lost))
-    may_fail = any(name in required and item.kind != "doubtful" for name, item in shortfalls.items())
+    may_fail = any(item.kind != "doubtful" for item in shortfalls.values())
     for name, shortfall in sorted(shortfalls.items()):
         if waited_s < (STARTING_S if shortfall.kind == "starting" else WAIT_S):
             return SourceCheck(
@@ -175,10 +174,6 @@ def _describe(shortfalls: Mapping[str, Shortfall]) -> str:
 def _is_checked(state: State, unit: UnitSpec) -> bool:
     should_run = any(instance.up and not instance.held for instance in instances_of(state, unit.full_name))
     return should_run and has_live_source(unit) and upgrade_gate.upgrade_of(unit).require_readings is not False
-
-
-def _requires_readings(unit: UnitSpec) -> bool:
-    return bool(upgrade_gate.upgrade_of(unit).require_readings or (unit.stage and unit.stage.edition >= 2))
 
 
 def _current_run(state: State, stage: str) -> str:

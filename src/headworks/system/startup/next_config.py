@@ -53,7 +53,7 @@ def apply_next_config(context: SystemContext) -> bool:
         by = body.by or f"uid {os.stat(file).st_uid}"
         chain = request_chain(state, body.parent, body.ttl, body.ancestors)
         request = apply_request(chain, by, context.clock.now().wall)
-        validate.check_format(ConfigApplied(body.spec), context.store.limits, context.home)
+        validate.check_format(ConfigApplied(body.spec), context.store.limits)
         validate.check_config(state, body.spec, context.clock.now(), context.store.limits.value_bytes_max)
     except FileNotFoundError:
         return False

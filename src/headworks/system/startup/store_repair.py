@@ -10,6 +10,7 @@ Called by `assemble.py`.
 """
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -37,14 +38,16 @@ from headworks.model.scheduling.triggers import OnStart
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Instance, State, TriggerState
 from headworks.store import Delete, Entry, Store, open_store
+from headworks.store.errors import OldTables
 from headworks.system.loop.large_entries import prefix_of, reassemble
 from headworks.system.loop.state_store import Part, StateStore
+lazy from headworks.migrations.store_tables import migrate_tables
 
 HEADROOM_BYTES = 512 << 10  # keeps the store writable on a full disk
 UNREADABLE = (msgspec.MsgspecError, ValueError, TypeError, LookupError, Error)  # errors from reading damaged data
 
 
-async def open_store_of(home: Path, *, keep_format: bool = False) -> tuple[Store, list[str]]:
+async def open_store_of(home: Path) -> tuple[Store, list[str]]:
     """Open a platform's store, and return it with the keys of the entries that were lost to corruption."""
     lost: list[str] = []
 
@@ -56,9 +59,12 @@ async def open_store_of(home: Path, *, keep_format: bool = False) -> tuple[Store
             _save_corrupt_entry(home, entry.key, entry.value, "checksum mismatch")
             lost.append(entry.key)
 
-    directory = home / Layout.STORE_FOLDER
-    store = await open_store(directory, on_damage=report_entry, keep_format=keep_format, headroom_bytes=HEADROOM_BYTES)
-    return store, lost
+    opened = partial(open_store, home / Layout.STORE_FOLDER, on_damage=report_entry, headroom_bytes=HEADROOM_BYTES)
+    try:
+        return await opened(), lost
+    except OldTables:
+        migrate_tables(home / Layout.STORE_FILE)
+        return await opened(), lost
 
 
 def _save_corrupt_entry(home: Path, key: str, value: bytes, reason: str) -> None:

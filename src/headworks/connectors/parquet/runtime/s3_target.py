@@ -109,7 +109,7 @@ class S3Target(ParquetTarget):
 
     def _write_files(self, footer: Footer) -> Encoded:
         self._staged, buffers = {}, dict(self._partitions())
-        encoded = arrow_calls.encode_files(list(buffers.values()), footer, self.edition)
+        encoded = arrow_calls.encode_files(list(buffers.values()), footer)
         for directory, content in zip(buffers, encoded.contents, strict=True):
             name = f"{self._staging}/{uuid.uuid4().hex}"
             self._bucket.upload(name, content)
@@ -153,7 +153,6 @@ def create_target(route: Route) -> S3Target:
     target.maintenance = Maintenance(route, BucketStorage(Bucket(route.target), TAG.sub("", name)), every_s)
     target.source_client = partial(route.client, route.source)
     target.origin = stage_origin(route.spec)
-    target.edition = route.spec.edition
     return target
 
 

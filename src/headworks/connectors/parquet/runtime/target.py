@@ -84,7 +84,6 @@ class ParquetTarget:
         self.source_client: Callable[[], KafkaClient] | None = None
         self.maintenance: Maintenance | None = None
         self.origin = ""
-        self.edition = 1
         self._handshake: Handshake | None = Handshake(DirectoryStorage(self._directory, TAG.sub("", name)))
 
     @property
@@ -239,7 +238,7 @@ class ParquetTarget:
     def _write_files(self, footer: Footer) -> Encoded:
         path, new = self._path(self._number + 1), self._directory / f".{self._name}.new"
         with self._translated_errors():
-            encoded = arrow_calls.encode_files([self._buffer], footer, self.edition)
+            encoded = arrow_calls.encode_files([self._buffer], footer)
             with files.creating(path, mode=0o666, new=new) as file:
                 file.write(encoded.contents[0])
         return encoded
@@ -298,7 +297,6 @@ def create_target(route: Route) -> ParquetTarget:
     target.maintenance = Maintenance(route, storage, every_s)
     target.source_client = partial(route.client, route.source)
     target.origin = stage_origin(route.spec)
-    target.edition = route.spec.edition
     return target
 
 

@@ -117,6 +117,8 @@ async def change(
         several.check_storage(app, release)
     redactor = await asyncio.to_thread(load_redactor, Path(context.home))
     before, after = [full_release(side) if side is not None else {} for side in (old, new)]
+    if new is not None and number != registry.apps[app].current:
+        validate_release.check_usable(new)
     if number and new is None:
         settings = _missing_plan("requested")
     else:
@@ -125,8 +127,7 @@ async def change(
     if (old or new) and not any(setting.is_missing_plan for setting in settings):
         planned = [WaveShape(*wave) for wave in plan_waves(before, after, redactor, runs_tasks=not is_back)]
     response = Upgrade(app, old_name, release.name if release is not None else "", number, None, planned, settings)
-    may_fail = not body.plan or (new is not None and new.spec.edition >= 2)
-    if may_fail and is_back and registry.apps[app].rollout is not None:
+    if is_back and registry.apps[app].rollout is not None:
         hint = f"wait, or roll back with `hw upgrade {app} --cancel`"
         raise Conflict(f"cannot change {app}: a deployment is in progress", hint=hint, code="upgrading")
     if body.plan:

@@ -13,7 +13,7 @@ from headworks.core.config_history import rolled_back
 from headworks.core.releases.deployed_apps import from_files, release_name
 from headworks.errors import Conflict, Refused
 from headworks.model.events import ConfigApplied
-from headworks.model.home_format import LATEST_FORMAT
+from headworks.model.home_format import FORMAT
 from headworks.model.limits import CONFIG_BYTES_MAX
 from headworks.model.specs import PlatformSpec
 from headworks.system.api.context import ApiContext
@@ -43,7 +43,7 @@ class Config(msgspec.Struct, frozen=True):
     deployed: dict[str, str] = {}
     rolled_back: list[str] = []
     schema: str = "hw.config/1"
-    latest_format: int = LATEST_FORMAT
+    latest_format: int = FORMAT
 
 
 @endpoint("GET", "/v1/config", role="admin", query=("all",))
@@ -74,7 +74,7 @@ async def check(context: ApiContext, http: Http) -> ConfigCheck:
     state, limits = context.controller.state, context.store.limits
     try:
         await asyncio.to_thread(validate.check_config, state, spec, context.clock.now(), limits.value_bytes_max)
-        await asyncio.to_thread(validate.check_format, ConfigApplied(spec), limits, context.home)
+        await asyncio.to_thread(validate.check_format, ConfigApplied(spec), limits)
     except (Refused, Conflict) as error:
         return ConfigCheck(error.to_dict())
     return ConfigCheck(None)

@@ -27,6 +27,7 @@ from headworks.system.api.events.recording import record_plan
 from headworks.system.api.supervision.requests import committed
 from headworks.system.requests import validate
 from headworks.system.requests.request_chain import apply_request, request_chain
+from headworks.system.requests.validate_release import check_usable
 
 
 class FileRollback(msgspec.Struct, frozen=True):
@@ -43,6 +44,7 @@ async def roll_back_files(context: ApiContext, selector: str | int | None, by: s
     """Apply an earlier configuration, by default the previous one. The caller must hold `Controller.applying`."""
     state, now = context.controller.state, context.clock.now()
     old, release = from_files(state), _select_config(state, selector)
+    check_usable(release)
     redactor = await asyncio.to_thread(load_redactor, Path(context.home))
     planned = [
         change

@@ -21,7 +21,7 @@ from headworks.system.api.deployment.config import BODY_BYTES_MAX
 from headworks.system.api.deployment.release_plan import check_topic_ownership, release_settings
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of
-from headworks.system.requests.validate import check_settings
+from headworks.system.requests.validate import check_not_on_trial
 from headworks.system.requests.validate_release import check_transition
 
 
@@ -69,7 +69,7 @@ async def _obstacle(context: ApiContext, release: Release) -> dict[str, Any] | N
     try:
         is_local = cluster is None or not cluster.concerns(release)
         await asyncio.to_thread(check_transition, state, current, release, now, limit, placed=is_local)
-        await asyncio.to_thread(check_settings, release.spec, context.home)
+        check_not_on_trial(context.store.limits)
         if cluster is not None:  # last, because `--allow-move` overrides it
             cluster.check_storage(app, release)
     except (Refused, Conflict) as error:

@@ -53,15 +53,10 @@ async def release_settings(context: ApiContext, old: Release | None, new: Releas
         else PlatformSpec("", {}, zone=zone)
         for side in (old, new)
     )
-    app = "main"
-    if old and new and (new.spec.units or new.spec.topics):  # a new or removed app has only one version
-        app = new.app
-        before = msgspec.structs.replace(before, edition=old.spec.edition)
-        after = msgspec.structs.replace(after, edition=new.spec.edition)
     applied = context.controller.state.spec
     others = {name: unit for name, unit in applied.units.items() if name not in before.units} if applied else {}
     units = others | after.units
-    changes = await record_plan(context, before, after, app=app)
+    changes = await record_plan(context, before, after)
     return with_limit_risks(with_filter_risks(changes, units), units)
 
 

@@ -10,9 +10,9 @@ import msgspec
 from starlette.responses import FileResponse
 
 from headworks.core.releases.deployed_apps import release_of, releases_of
-from headworks.errors import NotFound, Refused, Unavailable
+from headworks.errors import Denied, NotFound, Refused, Unavailable
 from headworks.host.releases.folders import AppFolder
-from headworks.host.releases.shared_sources import ARCHIVE, NOTE
+from headworks.host.releases.shared_sources import ARCHIVE, NOTE, read_note
 from headworks.model.events import ReleasePrepared
 from headworks.model.limits import NAME, RELEASE
 from headworks.model.releases.releases import Release
@@ -46,7 +46,10 @@ class Prepared(msgspec.Struct, frozen=True):
 
 @endpoint("GET", "/v1/apps/{app}/sources/{file}", role="admin", nodes=True, edges=True)
 async def source(context: ApiContext, http: Http) -> FileResponse:
-    """Download a release's source (`1.4.tar.gz`) or deployment metadata (`1.4.json`) to another node."""
+    """Download a release's source (`1.4.tar.gz`) or deployment metadata (`1.4.json`) to another node.
+
+    With `format`, the node states its home format. It gets no stages or converters that were deployed in a later one.
+    """
     app, file = http.path_params["app"], http.path_params["file"]
     if (edge := calling_edge(http)) is not None:
         await _check_grant(context, edge, app, file.removesuffix(ARCHIVE if file.endswith(ARCHIVE) else NOTE))
@@ -54,7 +57,22 @@ async def source(context: ApiContext, http: Http) -> FileResponse:
     is_name = RELEASE.fullmatch(file.removesuffix(ARCHIVE).removesuffix(NOTE)) and file.endswith((ARCHIVE, NOTE))
     if not NAME.fullmatch(app) or not is_name or not await asyncio.to_thread(path.is_file):
         raise NotFound(f"cannot send {app} {file}: not found on this node", code="no_such_source")
+    if file.endswith(NOTE):
+        await _check_format(context, app, file.removesuffix(NOTE), http.query_params.get("format", ""))
     return FileResponse(path)
+
+
+async def _check_format(context: ApiContext, app: str, name: str, format: str) -> None:
+    """A node of an earlier format would compute other results. It must still get the app that updates it."""
+    note = await asyncio.to_thread(read_note, AppFolder(Path(context.home), app), name)
+    if note.format <= (int(format) if format.isdecimal() else 0):
+        return
+    for release in releases_of(context.controller.state, app):
+        has_stages = any(unit.stage for unit in (release.spec.units | release.elsewhere).values())
+        has_converters = any(topic.schema and topic.schema.convert for topic in release.spec.topics.values())
+        if release.name == name and (has_stages or has_converters):
+            message = f"cannot send {app} {name} to a node that runs an older version of Headworks"
+            raise Denied(message, hint="update it with `hw self-update --node NAME`", code="older_version")
 
 
 @endpoint("GET", "/v1/apps/{app}/sources/{release}/lists", role="admin", nodes=True, edges=True)

@@ -50,12 +50,12 @@ def recorded(context: ApiContext, declared: Endpoint, route: Route) -> Route:
 
 
 async def record_plan(
-    context: ApiContext, old: PlatformSpec | None, new: PlatformSpec, *, is_applied: bool = False, app: str = "main"
+    context: ApiContext, old: PlatformSpec | None, new: PlatformSpec, *, is_applied: bool = False
 ) -> list[SettingChange]:
     """Compare two configurations, and attach the redacted result to the change in progress."""
     home = Path(context.home)
     try:
-        settings = await asyncio.to_thread(lambda: changed_settings(old, new, redactor_for_plan(home, old, new), app))
+        settings = await asyncio.to_thread(lambda: changed_settings(old, new, redactor_for_plan(home, old, new)))
     except (ValueError, LookupError) as error:  # a spec that no file produced; it must remain possible to replace it
         settings = [SettingChange.missing_plan(type(error).__name__)]
     if not is_applied:

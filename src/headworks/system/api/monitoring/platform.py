@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 import headworks
-from headworks.config.behaviour.affected import has_end
+from headworks.connector_api.stage_ends import has_end
 from headworks.core.draft import instances_of
 from headworks.host.offsite_status import OffsiteSummary, offsite_summary
 from headworks.model.cluster.fault_tolerance import FaultTolerance, Redundancy, assess

@@ -43,8 +43,8 @@ class Topics(msgspec.Struct, frozen=True):
     node: str = ""  # that stores the topics, if it is not this one
     links: dict[str, str] = {}  # by local address: the node whose topics it proxies
     actual: ActualTopics | msgspec.UnsetType = msgspec.UNSET  # the retention of the topics named in `actual`
+    file_version: int = 2  # constant; without it, the `hw` of 0.6.0 would ignore `zone`
     zone: str = "UTC"  # the platform's
-    file_version: int = 1  # of platform.yaml; from 2 on, commands read and print the times of records in `zone`
     schema: str = "hw.topics/1"
 
 
@@ -59,7 +59,7 @@ async def topics(context: ApiContext, http: Http) -> Topics:
         bootstrap, broker.engine, state, restarts, faults, declared.specs, problem, declared.away, node=node
     )
     if (spec := context.controller.state.spec) is not None:
-        response = msgspec.structs.replace(response, zone=spec.zone, file_version=spec.edition)
+        response = msgspec.structs.replace(response, zone=spec.zone)
     if names := http.query_params.getlist("actual"):
         response = msgspec.structs.replace(response, actual=await actual_topics(context.home, broker, names))
     link, storing = bootstrap if node else broker.topic_place.shared_address, broker.topic_place.node

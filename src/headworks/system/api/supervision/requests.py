@@ -315,7 +315,7 @@ def _deadline(body: NewRequest, now: Now) -> float | None:
 
 async def committed(context: ApiContext, event: Event, done: Callable[[State], bool]) -> State:
     """Submit an event to the loop, and return the state in which it is committed."""
-    validate.check_format(event, context.store.limits, context.home)
+    validate.check_format(event, context.store.limits)
     try:
         return await context.controller.ask(event, done, COMMIT_S_MAX)
     except TimeoutError:

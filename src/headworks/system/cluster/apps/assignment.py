@@ -47,7 +47,6 @@ from headworks.system.cluster.apps.release_fetch import ReleaseFetch
 from headworks.system.cluster.mirror import Mirror, decode, encode
 from headworks.system.loop.tasks import repeat
 from headworks.system.requests import validate_release
-from headworks.system.requests.validate import check_settings
 
 COMMIT_S = 60.0
 BATCH_DELAY_S = 0.1  # batches changes into one report
@@ -273,7 +272,6 @@ class OwnAssignment:
             release, old = restricted(release, event.units), 0
         name = state.spec.name if state.spec is not None else ""
         new = release or Release(event.app, "", "", PlatformSpec(name, {}))
-        check_settings(new.spec, self._home, new.elsewhere.values())
         validate_release.check_transition(state, old, new, now, self._store.limits.value_bytes_max)
 
     # --- reporting

@@ -1,0 +1,88 @@
+"""The changes of this release that a plan cannot show, with the units that each may affect.
+
+Many of them also depend on the records, which are not examined. Called by `operations/self_update/upgrade_notes.py`.
+"""
+
+import re
+from collections.abc import Callable, Iterator
+
+import msgspec
+
+from headworks.connector_api.stage_ends import has_end, has_live_source
+from headworks.migrations.state import ConvertedState
+from headworks.model.specs import UnitSpec
+
+_REMOVED_COMMAND = re.compile(
+    r"\b(hw|headworks)( --(home|node)[= ]\S+)* (history|push|archive|keep archive|console token|topic mend"
+    r"|(app|console|plugin) remove|(stage|topic) acknowledge|upgrade\b[^;&|]* --(healthy-for|installed))\b"
+)
+
+
+def _reads_list(unit: UnitSpec) -> bool:
+    return has_end(unit, "from", lambda source: source.hosts or source.tags)
+
+
+def _reads_text_without_encoding(unit: UnitSpec) -> bool:
+    lookups = unit.stage.lookups.values() if unit.stage else ()
+    if any(address.startswith("csv:") and "encoding=" not in address for address in lookups):
+        return True
+    return not _reads_list(unit) and has_end(
+        unit, "from", lambda source: "encoding" in source.options, unless="encoding"
+    )
+
+
+def _has_label(unit: UnitSpec) -> bool:
+    return unit.stage is not None and any("${label:" in text for text in (unit.stage.sql, *unit.stage.addresses))
+
+
+_ALL_UNITS: dict[str, Callable[[UnitSpec], object]] = {
+    "text is read as UTF-8. For other files, add an option such as `encoding=windows-1252` to the address.": (
+        _reads_text_without_encoding
+    ),
+    "the command uses a spelling of `hw` that was removed. The changelog has its replacement.": (
+        lambda unit: _REMOVED_COMMAND.search(" ".join(unit.command))
+    ),
+}
+_STAGES_OF_VERSION_1: dict[str, Callable[[UnitSpec], object]] = {
+    "each violation needs its own acknowledgement and message. Without `message`, the text is a sentence.": (
+        lambda unit: unit.stage and unit.stage.rule and unit.stage.rule.notifies
+    ),
+    "the list keeps its rows until it is applied again. Then vendors' titles such as `Multiplier` apply.": (
+        lambda unit: unit.stage and (unit.stage.devices or unit.stage.tags)
+    ),
+    "a device that is overdue by its learned interval raises an alert.": (
+        lambda unit: has_live_source(unit) and not _reads_list(unit)
+    ),
+    "a label is quoted in SQL and addresses. Outside quotes, it must be a number.": _has_label,
+    "a value such as `OVER` in a numeric field goes to the column `FIELD_text`.": (
+        lambda unit: has_end(unit, "to", lambda target: target.archive)
+    ),
+}
+
+
+def notes(converted: ConvertedState) -> Iterator[tuple[list[str], str]]:
+    """Yield the affected units and the text of each note. One for the whole platform has no units."""
+    if (platform := converted.state.spec) is None:
+        return
+    for name, reason in converted.unreadable.items():
+        yield [name], f"`/` will keep the remainder, because the query cannot be converted: {reason}."
+    stages = [platform.units[name] for name in converted.version_1]
+    for units, table in ((platform.units.values(), _ALL_UNITS), (stages, _STAGES_OF_VERSION_1)):
+        for text, is_affected in table.items():
+            if affected := [unit.full_name for unit in units if is_affected(unit)]:
+                yield affected, text
+    for stage in filter(_reads_list, stages):
+        summary = f"stage-warning:{stage.full_name}"
+        if users := [name for name, unit in platform.units.items() if _mentions(unit, stage)]:
+            yield users, f"failed devices no longer raise `{summary}`. Match their own alerts, `device:…`."
+    if converted.is_version_1:
+        yield [], f"queries, `--from` and exports use the time zone {platform.zone}."
+    for release in converted.state.releases.values():
+        if release.unusable:
+            yield [], f"{release.app} {release.name} cannot be activated again, because {release.unusable}."
+
+
+def _mentions(unit: UnitSpec, stage: UnitSpec) -> bool:
+    """Whether a unit's triggers or command may select the former summary alert of a stage."""
+    text = msgspec.json.encode([unit.triggers, unit.command]).decode()
+    return bool(re.search(rf"stage-warning(:({re.escape(stage.full_name)}\b|[^\"]*\*)|[^:])", text))
