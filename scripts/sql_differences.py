@@ -24,7 +24,7 @@ from headworks.records.sql.statements import stage_query_problem
 from headworks.stage.assemble import transform_of
 from headworks.streams.log.record_batch import Record
 
-HEADER = ("Expression", "Stage, version 1", "Stage, version 2", "`hw query`")
+HEADER = ("Expression", "Stage", "`hw query`")
 RECORD = Record(b"k", b'{"n": 7, "x": 2.7, "s": "Pump-1", "digits": "15", "ok": true}', (), 1_768_910_400_000)
 ERROR = "error"
 EXPRESSIONS = (
@@ -51,8 +51,7 @@ EXPRESSIONS = (
 class Results(NamedTuple):
     """The results of one expression as text. Equal numbers have the same text."""
 
-    version_1: str
-    version_2: str
+    stage: str
     query: str
 
 
@@ -74,10 +73,7 @@ def results() -> dict[str, Results]:
         path = Path(directory, "records.parquet")
         pq.write_table(Columns(pa.schema([])).table([RECORD]), path)
         queries = {expression: f"select {expression} as result from records" for expression in EXPRESSIONS}
-        return {
-            expression: Results(_in_stage(sql, 1), _in_stage(sql, 2), _in_query(sql, path))
-            for expression, sql in queries.items()
-        }
+        return {expression: Results(_in_stage(sql), _in_query(sql, path)) for expression, sql in queries.items()}
 
 
 def differences() -> list[list[str]]:
@@ -89,12 +85,10 @@ def differences() -> list[list[str]]:
     ]
 
 
-def _in_stage(sql: str, edition: int) -> str:
+def _in_stage(sql: str) -> str:
     if stage_query_problem(sql):
         return ERROR
-    result = transform_of(StageSpec("records", ("results",), sql=sql, edition=edition), "").apply(
-        "records", 0, [RECORD]
-    )
+    result = transform_of(StageSpec("records", ("results",), sql=sql), "").apply("records", 0, [RECORD])
     if result.failed:
         return ERROR
     value = json.loads(result.records[0].value or b"{}").get("result")

@@ -54,16 +54,16 @@ def tariff_at(time_s):
 @pytest.mark.parametrize("first", [*SEEDS[::BATCH], *PAST_FAULTS])
 def test_totals_are_true_or_marked_and_do_not_change(first):
     plants = [generate(seed, DURATION_S) for seed in range(first, min(first + BATCH, max(SEEDS.stop, first + 2)))]
-    collectors, edition = list(map(Collector, plants)), 1 + first // BATCH % 2
+    collectors = list(map(Collector, plants))
 
     def history_until(until_s):
         records = [record_of(plant, item) for plant in plants for item in plant.records if item.stored_s <= until_s]
         return records, [source for collector in collectors for source in collector.run_until(until_s)]
 
-    earlier = cells_by_key(*history_until(HALFWAY_S), [INFERRED], HALFWAY_S, edition)
+    earlier = cells_by_key(*history_until(HALFWAY_S), [INFERRED], HALFWAY_S)
     history = history_until(DURATION_S)
-    final = cells_by_key(*history, [INFERRED], DURATION_S, edition)
-    held_forever = cells_by_key(*history, [replace(INFERRED, follows_signal=False)], DURATION_S, edition)
+    final = cells_by_key(*history, [INFERRED], DURATION_S)
+    held_forever = cells_by_key(*history, [replace(INFERRED, follows_signal=False)], DURATION_S)
     for plant in plants:
         for device in plant.devices:
             key = key_of(plant, device.key)

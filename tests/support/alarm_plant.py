@@ -150,7 +150,7 @@ class Plant:
         stage = self.spec.units[RULE].stage
         assert stage is not None and stage.rule is not None
         self._source = RuleSource(stage.rule, stage.source)
-        self._new_rule = partial(alert_rule.AlertRule, stage.rule, stage.source, edition=stage.edition)
+        self._new_rule = partial(alert_rule.AlertRule, stage.rule, stage.source)
         self._store = self._new_rule().store
         self.system: SystemProcess | None = SystemProcess(self)
         self.rule: alert_rule.AlertRule | None = None

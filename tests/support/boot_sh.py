@@ -23,7 +23,7 @@ EXTRAS = re.findall(r"wheels './headworks\[(.*)]'", INSTALLATION)[0].split(",")
 NAME = "shop.example.com"
 HOME = "var/lib/headworks"
 SHOP = f"""
-version: 1
+version: 2
 platform: headworks
 services:
   web:

@@ -74,7 +74,7 @@ class Site:
     def write(self, text: str, name: str = "platform.yaml") -> Path:
         """Write the configuration; the first two lines are added."""
         path = self.folder / name
-        path.write_text(f"version: 1\nplatform: test\n{text}")
+        path.write_text(f"version: 2\nplatform: test\n{text}")
         return path
 
     def hw(

@@ -13,7 +13,7 @@ from headworks.cli.main import hw, main
 from headworks.native import IS_LINUX
 
 PLATFORM = """
-version: 1
+version: 2
 platform: sweep
 topics: {readings: {}, copies: {}}
 services:

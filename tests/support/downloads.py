@@ -20,7 +20,6 @@ from support import (
     javascript,
     node_bacnet,
     node_opcua,
-    released_site,
     snap7_server,
     zookeeper,
 )
@@ -51,7 +50,7 @@ SOURCES = {
         partial(conda.jars, "kafka"),
     ],
     "Maven Central": [apache.why_not],
-    "PyPI": [cpppo_server.fetch, released_site.fetch_old_drivers, snap7_server.fetch],
+    "PyPI": [cpppo_server.fetch, snap7_server.fetch],
     "npm": [
         accessibility.axe_core,
         foreign_clients.fetch_kafkajs,

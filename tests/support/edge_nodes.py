@@ -56,5 +56,5 @@ def is_closed(connection: socket.socket) -> bool:
 def deploy(server: Site, app: str, units: str, release: str = "1") -> Any:
     directory = server.root / app
     directory.mkdir(exist_ok=True)
-    (directory / "app.yaml").write_text(f'version: 1\napp: {app}\nrelease: "{release}"\n{units}')
+    (directory / "app.yaml").write_text(f'version: 2\napp: {app}\nrelease: "{release}"\n{units}')
     return server.hw("deploy", str(directory))

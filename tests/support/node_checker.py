@@ -24,7 +24,7 @@ from support.waiting import wait_for
 WRITERS, TASKS = ("w1", "w2", "w3", "w4"), ("t1", "t2")
 LEASE_S = 3.0
 APP = """
-version: 1
+version: 2
 app: {app}
 release: "{release}"
 env: {{BEATS: {root}/beats, NOTES: {root}/notes}}

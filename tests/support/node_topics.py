@@ -19,7 +19,7 @@ open("done", "w").close()
 time.sleep(86400)
 """
 COUNTER = """
-version: 1
+version: 2
 app: count
 release: "1.0"
 topics: {{numbers: {topic}}}

@@ -22,7 +22,7 @@ from support.waiting import TIMEOUT_S, wait_for
 from support.windows_site import WindowsSite
 
 PLATFORM = """
-version: 1
+version: 2
 platform: journey
 vars: {port: WEB_PORT}
 console: {listen: "127.0.0.1:CONSOLE_PORT"}

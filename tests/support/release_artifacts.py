@@ -18,7 +18,7 @@ from support.wheels import locked_wheels
 DEBIAN_PYTHON = "/usr/bin/python3.11"
 LAST_ON_DEBIAN_PYTHON = "9fc39e59"  # 0.6.0
 PLATFORM = """
-version: 1
+version: 2
 platform: headworks
 topics: {numbers: {}, copies: {}}
 services:

@@ -7,23 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from headworks.operations.self_update.update_path import PREVIOUS_RELEASE
 from support import platform_versions
 from support.cli import Site, site
-from support.foreign_clients import fetch_python_package
 
-# These releases cannot read devices with the protocol libraries of the test environment.
-OLD_DRIVERS = ("asyncua==2.2.0", "pymodbus==3.16.3")
-RELEASES_WITH_OLD_DRIVERS = ("0.3.0", "0.4.0", "0.5.0")
-
-
-def fetch_old_drivers() -> list[Path]:
-    """Install the packages into build/, unless they are there."""
-    directories = []
-    for package in OLD_DRIVERS:
-        directory = fetch_python_package(package, "--no-deps")
-        assert directory, f"cannot install {package}: it needs pip and a package index"
-        directories.append(directory)
-    return directories
+PREVIOUS = "9fc39e59"  # the release from which a running platform updates
 
 
 def checkout(commit: str, directory: Path) -> Path:
@@ -34,13 +22,10 @@ def checkout(commit: str, directory: Path) -> Path:
 
 
 @contextmanager
-def released_site(version: str, commit: str, directory: Path, *, reads_devices: bool = False) -> Iterator[Site]:
+def released_site(directory: Path, version: str = PREVIOUS_RELEASE, commit: str = PREVIOUS) -> Iterator[Site]:
     """Install the release in a new directory, with the dependencies of the test environment."""
     wheel = platform_versions.build(checkout(commit, directory / "source"), version, directory)
     python = platform_versions.install(wheel, directory / "environment")
-    if reads_devices and version in RELEASES_WITH_OLD_DRIVERS:
-        (dependencies,) = directory.glob("environment/lib/python*/site-packages/dependencies.pth")
-        dependencies.write_text("\n".join([*map(str, fetch_old_drivers()), dependencies.read_text()]))
     locate = [python, "-P", "-c", "import headworks; print(headworks.__file__)"]
     assert Path(subprocess.check_output(locate, text=True)).is_relative_to(directory)
     with site() as here:

@@ -83,9 +83,6 @@ class Engines:
             store = Store(Memory(**options))
         else:
             options.setdefault("lease_ttl_s_min", LEASE_TTL_S_MIN)
-            if self.kind == "format 1":
-                options["keep_format"] = True
-                self._create_format_1()
             store = await open_store(self.folder, **options)
         async with self._reached(store) as reached:
             yield reached
@@ -114,12 +111,6 @@ class Engines:
             await before.delete("/old")
             await move(before.engine, store.engine, Journey("1", StoreEndpoint(), StoreEndpoint(1, "memory://")))
         return Store(PrefixedEngine(Movable(store.engine), "/mine", owner=True))  # the entries of moves are above
-
-    def _create_format_1(self) -> None:
-        """A store as version 423e72b makes it."""
-        if not (self.folder / "store.sqlite").exists():
-            with closing(sqlite3.connect(self.folder / "store.sqlite")) as db:
-                db.executescript(f"{FORMAT_1} INSERT INTO meta VALUES (1, 1, '{uuid.uuid4().hex}', 1, 0, 0);")
 
     @asynccontextmanager
     async def open_restored(self, of: Store) -> AsyncIterator[Store]:

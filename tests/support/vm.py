@@ -130,7 +130,7 @@ class VmPlatform:
         return self.vm.run(self.command(arguments))
 
     def configure(self, body: str) -> None:
-        self.vm.write(f"{self.directory}/platform.yaml", f"version: 1\nplatform: {self.name}\n{body}")
+        self.vm.write(f"{self.directory}/platform.yaml", f"version: 2\nplatform: {self.name}\n{body}")
 
     def up(self, body: str) -> None:
         """Apply a platform.yaml, given without `version` and `platform`. Does not wait for its units."""

@@ -30,7 +30,7 @@ stages:
   store: {from: plant-7.readings, to: "sqlite:received.db?table=readings"}
 """
 PLANT = """
-version: 1
+version: 2
 platform: plant
 topics:
   readings: {retention: {size: 1MB}, settings: {segment.bytes: 65536}}

@@ -1,19 +1,18 @@
 """Brings the store from formats 1 and 2, of the 0.1.0 preview, to format 3. Later formats have the same tables.
 
-Format 1 has no checksums, and a table that is no longer used. Format 2 differs only in its number.
+Format 1 has no checksums, and a table that is no longer used. `store/sqlite/damaged_rows.py` computes them when the
+store is next opened, and also handles rows that were corrupted before. Format 2 differs only in its number.
 """
 
 import sqlite3
 from contextlib import closing
 from pathlib import Path
 
-from headworks.store.sqlite.tables import CHANGE, ENTRY, TABLES_FORMAT, connect, run, translate_error
+from headworks.store.sqlite.tables import TABLES_FORMAT, connect, run, translate_error
 
-_FROM_FORMAT_1 = f"""
+_FROM_FORMAT_1 = """
 ALTER TABLE entry ADD COLUMN crc INTEGER;
 ALTER TABLE history ADD COLUMN crc INTEGER;
-UPDATE entry SET crc = checksum({ENTRY});
-UPDATE history SET crc = checksum({CHANGE});
 DROP TABLE idem
 """
 

@@ -319,9 +319,8 @@ def test_bare_numbers_are_numbers_except_in_an_existing_string_column(tmp_path: 
         ([True, "FAULT", False], [True, None, False], [None, "FAULT", None]),
     ],
 )
-def test_odd_values_get_their_own_column_in_version_2(tmp_path, at_once, values, usual, odd):
+def test_odd_values_get_their_own_column(tmp_path, at_once, values, usual, odd):
     target = ParquetTarget(str(tmp_path), "s", 0.0)
-    target.edition = 2
     states = ["on", 5, "off", "on", "on", "on"][: len(values)]
     deliver(ListedSource([{"v": v, "v_text": state} for v, state in zip(values, states, strict=True)], at_once), target)
     assert [column(tmp_path, name) for name in ("v", "v_text_text")] == [usual, odd]

@@ -19,14 +19,14 @@ from support.store_postgresql import (  # noqa: F401
 )
 from support.store_zookeeper import zookeeper_engines, zookeeper_server  # noqa: F401
 
-FOLDERS = ("memory", "embedded", "below", "remote", "moved", "format 1")  # these need no server
+FOLDERS = ("memory", "embedded", "below", "remote", "moved")  # these need no server
 SERVERS = {  # the kind of engine, and the fixture that opens it
     "etcd": "etcd_engines",
     "pgbouncer": "pgbouncer_engines",
     "postgresql": "postgresql_engines",
     "zookeeper": "zookeeper_engines",
 }
-SLOW_ENGINES = ("format 1", "moved", "postgresql")  # the gate tests store faults without PgBouncer
+SLOW_ENGINES = ("moved", "postgresql")  # the gate tests store faults without PgBouncer
 
 
 @pytest.fixture(autouse=True)

@@ -16,7 +16,7 @@ from support.waiting import wait_for
 
 ROUNDS = size("NODE_FAULTS", 8)
 APP = """
-version: 1
+version: 2
 app: shop
 release: "{release}"
 services:

@@ -12,7 +12,7 @@ from support.machines import machines
 from support.waiting import wait_for
 
 APP = """
-version: 1
+version: 2
 app: shop
 release: "1"
 env: {{BEATS: {beats}}}

@@ -7,7 +7,7 @@ import pytest
 from support.power_cuts import Machine, machine
 
 APP = """
-version: 1
+version: 2
 app: shop
 build: [[cp, bill.sh, built.sh]]
 services:

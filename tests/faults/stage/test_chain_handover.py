@@ -337,7 +337,7 @@ def test_a_change_before_a_window_counts_each_record_once(line: Line) -> None:
 
 def test_a_stage_is_given_the_wiring_of_its_chain(tmp_path: Path) -> None:
     ways = "a: {from: raw, to: clean}, b: {from: clean, to: [end, 'sqlite:x?table=t']}, c: {from: other, to: copy}"
-    text = f"version: 1\nplatform: test\ntopics: {{raw: {{}}, other: {{}}}}\nstages: {{{ways}}}\n"
+    text = f"version: 2\nplatform: test\ntopics: {{raw: {{}}, other: {{}}}}\nstages: {{{ways}}}\n"
     stage = loaded_from(tmp_path, text).spec.units["main/a"].stage
     assert stage is not None
     assert stage.wiring == {"main.a.to.clean": "raw", "main.b.to.end": "clean", "main.b.to.sqlite.x.t": "clean"}

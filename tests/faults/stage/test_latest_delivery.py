@@ -105,10 +105,10 @@ def test_a_rule_keeps_the_other_keys_readings_across_a_restart(line, broker, mon
     monkeypatch.setattr(rule_delivery, "HISTORY_S", 1e9)
     rule = RuleSpec("leak", "flow - latest('out', 'flow', '10s') > 5", key="in")
     append(line, reading("in", 0, flow=50), reading("out", 0, flow=50), reading("out", 1, flow=40))
-    line.stage(line.middle, "", rule=rule, edition=2)
+    line.stage(line.middle, "", rule=rule)
     assert values(broker.address, line.middle) == []
     append(line, reading("in", 2, flow=50))
-    line.stage(line.middle, "", rule=rule, edition=2)
+    line.stage(line.middle, "", rule=rule)
     assert [value["text"] for value in values(broker.address, line.middle)] == ["in: flow - out.flow is 10, above 5"]
 
 

@@ -1,4 +1,4 @@
-version: 1
+version: 2
 app: bank
 build: [[python, -m, compileall, -q, bank]]
 env:

@@ -161,22 +161,20 @@ class Collector:
         return ORIGIN_S + self._now_s
 
 
-def cells_by_key(records, sources, measures, until_s, edition=2):
+def cells_by_key(records, sources, measures, until_s):
     """The rows of a report per minute, by key and by the start of the minute in the plant's time."""
-    result = result_of(
-        ReportSpec("r", "r", TOPIC, tuple(measures), per="1m"), records, sources, 0, until_s, edition=edition
-    )
+    result = result_of(ReportSpec("r", "r", TOPIC, tuple(measures), per="1m"), records, sources, 0, until_s)
     cells = defaultdict(dict)
     for cell in objects(result.cells):
         cells[cell["key"]][(cell["time"] - epoch_ms(0)) // 1000] = cell
     return cells
 
 
-def result_of(report, records, sources, from_s, until_s, *, edition=2, shifts=(), **options):
+def result_of(report, records, sources, from_s, until_s, *, shifts=(), **options):
     calendar = Calendar(UTC, shifts, report.day_starts_minute)
     starts = calendar.starts(report.per, range(epoch_ms(from_s), epoch_ms(until_s)))
     with tempfile.TemporaryDirectory() as scratch:
-        pq.write_table(Columns(pa.schema([]), edition).table(records), path := Path(scratch, "records"))
+        pq.write_table(Columns(pa.schema([])).table(records), path := Path(scratch, "records"))
         history = History(StoredDays(None, [path], ANY_TIME), [], TopicLabels(), None, sources=sources)
         steps = compute(report, calendar, starts, history, now_ms=epoch_ms(until_s), scratch=Path(scratch), **options)
         return finished(steps)

@@ -119,7 +119,7 @@ class Rule:
 
     def start(self, stage: Any) -> None:
         self.stage = stage
-        self.rule = rule = AlertRule(stage.rule, TOPIC, edition=stage.edition)
+        self.rule = rule = AlertRule(stage.rule, TOPIC)
         if self._store is not None:
             kind, self._store.kind = self._store.kind, rule.store.kind
             rule.store = self._store

@@ -122,7 +122,7 @@ def test_alarms_are_routed_and_escalated_and_a_refused_one_blocks_no_other():
 
 
 APP = """
-version: 1
+version: 2
 app: shop
 alerts:
   rules:

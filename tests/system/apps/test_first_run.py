@@ -11,7 +11,7 @@ from support.machines import power_off
 from support.waiting import wait_for
 
 APP = """
-version: 1
+version: 2
 app: shop
 release: "{release}"
 services:
@@ -59,7 +59,7 @@ def test_a_release_that_fails_at_its_first_start_is_rolled_back() -> None:
 @pytest.mark.slow
 def test_a_power_cut_repeats_the_step() -> None:
     app = """
-version: 1
+version: 2
 app: shop
 release: "{release}"
 services:

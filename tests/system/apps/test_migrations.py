@@ -13,7 +13,7 @@ from support.sizes import slow_except
 from support.waiting import wait_for
 
 APP = """
-version: 1
+version: 2
 app: shop
 release: {release}
 keep: 3

@@ -70,7 +70,7 @@ def deploy(here: Site, server: str, port: int, release: str, status: int = 200) 
     write_programs(source, release, status)
     service = SERVICES[server].replace("WITHIN", "60s" if status == 200 else "8s")
     (source / "app.yaml").write_text(
-        f"version: 1\napp: shop\nrelease: {release}\nservices:\n  web: {{proxy: {port}, {service}}}\n"
+        f"version: 2\napp: shop\nrelease: {release}\nservices:\n  web: {{proxy: {port}, {service}}}\n"
     )
     return here.hw("deploy", str(source))
 

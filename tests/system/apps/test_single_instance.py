@@ -18,7 +18,7 @@ from support.ports import free_port
 from support.waiting import wait_for
 
 APP = """
-version: 1
+version: 2
 app: {app}
 release: "{release}"
 services:

@@ -11,7 +11,7 @@ from support.cli import Site, site
 from support.waiting import TIMEOUT_S, wait_for
 
 APP = """
-version: 1
+version: 2
 app: shop
 release: "{release}"
 topics:

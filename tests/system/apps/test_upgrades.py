@@ -207,7 +207,7 @@ def test_a_file_leaves_deployed_apps_alone_and_cannot_declare_them(shop: Shop) -
     assert sorted(shop.client.config()["spec"]["units"]) == ["main/other"]
     assert "shop/api" in shop.client.config(everything=True)["spec"]["units"]
 
-    (here.folder / "shop.yaml").write_text("version: 1\napp: shop\nservices: {web: {command: [sleep, '1']}}\n")
+    (here.folder / "shop.yaml").write_text("version: 2\napp: shop\nservices: {web: {command: [sleep, '1']}}\n")
     here.write("include: [shop.yaml]\n")
     for command in ("plan", "apply"):
         refused = here.hw(command)

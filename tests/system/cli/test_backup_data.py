@@ -92,7 +92,7 @@ def test_a_load_starts_over_after_a_failure_or_an_interruption(tmp_path: Path) -
         here.up()
         app, data = here.root / "shop", here.home / "modules/shop/data"
         app.mkdir()
-        (app / "app.yaml").write_text("version: 1\napp: shop" + LEDGER.replace("CONTROL", str(tmp_path)))
+        (app / "app.yaml").write_text("version: 2\napp: shop" + LEDGER.replace("CONTROL", str(tmp_path)))
         here.hw("deploy", str(app)).good()
         assert "wrote nothing to stdout" in here.hw("backup", str(file)).err
         (data / "db/rows").write_text("one row\n")
@@ -237,7 +237,7 @@ def test_only_active_releases_keep_their_virtualenv(tmp_path: Path) -> None:
         here.up()
         for release in ("v1", "v2"):
             (tmp_path / "app.yaml").write_text(f"""
-version: 1
+version: 2
 app: shop
 release: {release}
 build: [[python3, -m, venv, --without-pip, .venv]]
@@ -262,7 +262,7 @@ def test_postgresql_in_an_app_survives_deployments_and_a_rename() -> None:
     port, started = free_port(), "select pg_postmaster_start_time()"
     url, migration = database_url(port), 'tasks:\n  migrate: {command: ["true"], upgrade: {}, depends_on: [db]}\n'
     with site() as here:
-        app = f"version: 1\napp: shop\n{database_service(here, port, in_app=True)}{migration}"
+        app = f"version: 2\napp: shop\n{database_service(here, port, in_app=True)}{migration}"
         source = here.root / "shop"
         source.mkdir()
         here.up()

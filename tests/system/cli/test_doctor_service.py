@@ -11,7 +11,7 @@ from support.debian_machines import Machine, debian_machine, install
 from support.systemd import user_systemd
 from support.waiting import wait_for
 
-PLANT = '{version: 1, platform: plant, services: {web: {command: [sleep, "86400"], ready: spawned}}}'
+PLANT = '{version: 2, platform: plant, services: {web: {command: [sleep, "86400"], ready: spawned}}}'
 HOME = "/srv/ann/.headworks/plant"
 HW = f"hw --home {HOME}"
 ANN = "runuser -u ann --"

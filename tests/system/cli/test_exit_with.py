@@ -92,7 +92,7 @@ def test_a_unit_of_a_deployed_app_ends_the_platform() -> None:
         here.up()
         (here.root / "shop").mkdir()
         till = "{command: [sh, -c, 'test -e ${data_dir}/end && exit 7; exec sleep 86400'], ready: spawned}"
-        (here.root / "shop/app.yaml").write_text(f"version: 1\napp: shop\nservices: {{till: {till}}}\n")
+        (here.root / "shop/app.yaml").write_text(f"version: 2\napp: shop\nservices: {{till: {till}}}\n")
         here.hw("deploy", str(here.root / "shop")).good()
         here.hw("down").good()
         (here.home / "modules/shop/data/end").touch()
@@ -103,7 +103,7 @@ def test_a_unit_of_a_deployed_app_ends_the_platform() -> None:
             assert done.code == 4 and "shop/till" in done.err and not log.exists(), "nothing has started"
         done = here.hw("up", ".", "--exit-with", "shop/till", timeout_s=60)
         assert done.code == 7, done
-        (here.folder / "shop.yaml").write_text("version: 1\napp: shop\ntasks: {count: {command: ['true']}}\n")
+        (here.folder / "shop.yaml").write_text("version: 2\napp: shop\ntasks: {count: {command: ['true']}}\n")
         here.write(DB + "include: [shop.yaml]\n")  # only the running platform refuses an app that is deployed
         done = here.hw("up", ".", "--exit-with", "db", timeout_s=60)
         assert done.code and "deployed" in done.err and pid_of(here.home) is None, done

@@ -8,7 +8,7 @@ import pytest
 from support.cli import Done, Site, site
 from support.waiting import wait_for
 
-SERVICE = "version: 1\nplatform: web\nservices:\n  {}: {{command: [{}], ready: spawned}}\n"
+SERVICE = "version: 2\nplatform: web\nservices:\n  {}: {{command: [{}], ready: spawned}}\n"
 
 
 class Folders:

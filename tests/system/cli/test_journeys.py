@@ -414,7 +414,7 @@ def test_another_platform_does_not_take_over_the_home(here: Site) -> None:
     """HEADWORKS_HOME is easily forgotten in a terminal."""
     before = here.units()
     other = here.root / "other.yaml"
-    other.write_text("version: 1\nplatform: other\nservices: {one: {command: [sleep, 1]}}\n")
+    other.write_text("version: 2\nplatform: other\nservices: {one: {command: [sleep, 1]}}\n")
     for words in (["up", "-d"], ["apply"], ["plan"]):
         done = here.hw(*words, str(other))
         assert done.code == 2 and "this is the home of the platform test" in done.err

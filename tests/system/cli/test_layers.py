@@ -27,7 +27,7 @@ def test_a_layer_without_a_path_overlays_the_platform_of_the_directory() -> None
 
 def test_a_layer_without_a_base_is_refused() -> None:
     with site() as here:
-        (here.folder / "extra.yaml").write_text(f"version: 1\nplatform: test{SLEEPER}")
+        (here.folder / "extra.yaml").write_text(f"version: 2\nplatform: test{SLEEPER}")
         for command in ("up", "apply", "plan", "validate", "config"):
             done = here.hw(command, "-f", "extra.yaml")
             assert done.code == 4 and "no platform.yaml in this directory or its parents" in done.err, (command, done)

@@ -19,7 +19,7 @@ NAME = "nightly-import-of-customer-{:05}"
 LAST = NAME.format(COUNT - 1)
 SERVICE = "{command: [sh, -c, \"trap '' HUP; exec sleep 86400\"], reload: HUP}"
 TASK = "{command: ['true'], trigger: {cron: 0 4 1 1 *}}"
-APP = "version: 1\napp: shop\ntasks:\n  count: {command: [echo, '%s']}\n"
+APP = "version: 2\napp: shop\ntasks:\n  count: {command: [echo, '%s']}\n"
 READING = (
     "ps", "ps --json", "status", "health", "logs", "events", "next", "graph", "config", "requests", "metrics", "plan",
     "validate", f"why {LAST}", f"status {LAST}", f"logs {LAST}", "doctor as-wanted", "versions", "disk", "ls",

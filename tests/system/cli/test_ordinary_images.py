@@ -17,7 +17,7 @@ binding: {FILES_URL: "http://127.0.0.1:${port}"}
 """
 # The host's /usr stands in for an image with kcat, curl and Python.
 PLATFORM = f"""
-version: 1
+version: 2
 platform: plant
 backup: {{to: ROOT/repository, every: 36500d, keep_for: 36500d, drill_every: 0}}
 topics: {{orders: {{}}}}

@@ -212,7 +212,7 @@ systemctl start systemd-journald.socket systemd-journald.service
 systemctl log-target journal
 mkdir -p /plant /etc/systemd/system/headworks-plant.service.d
 cd /plant
-echo '{version: 1, platform: plant, services: {web: {command: [sleep, "86400"]}}}' > platform.yaml
+echo '{version: 2, platform: plant, services: {web: {command: [sleep, "86400"]}}}' > platform.yaml
 "$HW" up . --wait
 "$HW" down
 "$HW" install-service

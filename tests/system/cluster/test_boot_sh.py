@@ -42,7 +42,7 @@ from support.wheels import package_index, tiny_wheel
 
 MACHINES = size("BOOT_SH_MACHINES", 1)
 WHOLE_S = 30.0  # longer than a run takes
-UNIT = "version: 1\nplatform: headworks\nservices: {own: {command: [sleep, '86321']}}\n"
+UNIT = "version: 2\nplatform: headworks\nservices: {own: {command: [sleep, '86321']}}\n"
 REPOSITORY = """
 cd /opt/sources && rm -rf /etc/apt/sources.list.d/* /var/lib/apt/lists/*
 for file in *.deb; do

@@ -65,7 +65,7 @@ with ThreadPoolExecutor(200) as threads:
     print(json.dumps([len(set(threads.map(client, range(200)))) for client in (ordinary, as_the_platform)]))
 """
 APP = f"""
-version: 1
+version: 2
 app: shop
 release: "%s"
 env: {{BEATS: /{HOME}/beats, VERSION: "%s"}}
@@ -84,7 +84,7 @@ services:
     upgrade: {{healthy_for: 100ms}}
 """
 NUMBERS = f"""
-version: 1
+version: 2
 platform: headworks
 topics: {{numbers: {{}}}}
 services:
@@ -361,7 +361,7 @@ def test_postgresql_coordinates_through_pgbouncer_and_port_443(tmp_path: Path, k
 def apply(machine: Machine, lines: str) -> None:
     """Add them to its platform.yaml."""
     file = machine.root / PLATFORM.lstrip("/")
-    file.write_text((file.read_text() if file.exists() else "version: 1\nplatform: headworks\n") + lines)
+    file.write_text((file.read_text() if file.exists() else "version: 2\nplatform: headworks\n") + lines)
     machine.run("hw up /etc/headworks --wait")
 
 

@@ -26,7 +26,7 @@ stages:
   downlink: {from: "shared:commands", to: inbox}
 """
 CONTROL = """
-version: 1
+version: 2
 app: control
 release: "1.0"
 topics: {{readings: {{}}, commands: {{}}, seen: {{}}}}

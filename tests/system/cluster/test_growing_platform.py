@@ -17,7 +17,7 @@ from support.waiting import wait_for
 pytestmark = pytest.mark.ordered
 
 SHOP = """
-version: 1
+version: 2
 app: shop
 services:
   api:
@@ -29,7 +29,7 @@ services:
     upgrade: {{healthy_for: 100ms}}
 """
 PLANT = """
-version: 1
+version: 2
 app: plant
 services:
   web:

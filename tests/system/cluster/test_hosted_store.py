@@ -25,7 +25,7 @@ from support.waiting import wait_for
 pytestmark = pytest.mark.ordered
 
 APP = """
-version: 1
+version: 2
 app: coord
 services:
   etcd:
@@ -86,7 +86,7 @@ def test_doctor_checks_store_version(cluster: Cluster) -> None:
 
 def test_the_app_that_serves_the_store_cannot_be_stopped_or_removed(cluster: Cluster) -> None:
     pid = cluster.edge.until("etcd", "ready")["pid"]
-    without_etcd = 'version: 1\napp: coord\nservices: {other: {command: [sleep, "999"], node: any}}'
+    without_etcd = 'version: 2\napp: coord\nservices: {other: {command: [sleep, "999"], node: any}}'
     (cluster.main.folder / "coord/app.yaml").write_text(without_etcd)
     for machine, *command in (
         (cluster.main, "app", "stop"),

@@ -13,7 +13,7 @@ from support.recovery_steps import follow_manual
 from support.waiting import wait_for
 
 APP = """
-version: 1
+version: 2
 app: shop
 release: "{release}"
 services:
@@ -114,7 +114,7 @@ def test_an_orphaned_app_survives_a_failed_adoption_and_stops_once_it_runs_elsew
 
 @pytest.mark.slow
 def test_a_refused_deployment_leaves_an_unrelated_app_of_the_same_name_running() -> None:
-    local = 'version: 1\napp: shop\nservices: {web: {command: [sleep, "999"], upgrade: {healthy_for: 100ms}}}'
+    local = 'version: 2\napp: shop\nservices: {web: {command: [sleep, "999"], upgrade: {healthy_for: 100ms}}}'
     with machines("main", "edge") as (main, edge):
         for machine in (main, edge):
             (machine.folder / "shop").mkdir()

@@ -14,9 +14,9 @@ pytestmark = pytest.mark.slow
 NGINX = "nginx", "nginx-common", "libnginx-mod-stream"
 SSHD = "openssh-server", "openssh-client", "openssh-sftp-server", "libwrap0", "runit-helper"
 HW = "hw --home /var/lib/headworks"
-EMPTY = "{version: 1, platform: plant}"
+EMPTY = "{version: 2, platform: plant}"
 WEB = """
-version: 1
+version: 2
 platform: plant
 services:
   web: {command: [python3, -m, http.server, "8080", --bind, 127.0.0.1], directory: /srv, publish: 8080}

@@ -27,7 +27,7 @@ from support.waiting import wait_for
 pytestmark = pytest.mark.ordered
 
 APP = """
-version: 1
+version: 2
 app: shop
 release: "{release}"
 services:
@@ -199,7 +199,7 @@ def test_a_service_that_was_started_by_hand_is_replaced_when_its_node_dies() -> 
     with machines("first", "edge") as (first, edge):
         (first.root / "shop").mkdir()
         service = "{command: [sleep, '86400'], node: any, instances: 2, ready: spawned, trigger: manual}"
-        (first.root / "shop/app.yaml").write_text(f"version: 1\napp: shop\nservices: {{tool: {service}}}\n")
+        (first.root / "shop/app.yaml").write_text(f"version: 2\napp: shop\nservices: {{tool: {service}}}\n")
         first.hw("deploy", str(first.root / "shop")).good()
         (name,) = wait_for(lambda: [name for name in edge.units() if name.startswith("tool")])
         first.hw("start", f"shop/{name}").good()
@@ -218,7 +218,7 @@ def test_an_app_is_stopped_and_started_on_all_nodes(nodes: list[Site]) -> None:
 def test_an_unplaceable_instance_reports_the_reason(nodes: list[Site]) -> None:
     folder = nodes[0].root / "large"
     folder.mkdir()
-    text = "version: 1\napp: large\nservices: {a: {command: [sleep, '9'], node: any, needs: {memory: 9000GB}}}\n"
+    text = "version: 2\napp: large\nservices: {a: {command: [sleep, '9'], node: any, needs: {memory: 9000GB}}}\n"
     (folder / "app.yaml").write_text(text)
     done = nodes[0].hw("deploy", str(folder))
     assert done.code == 5 and "cannot place a: " in done.err and "(9.0 TB required)" in done.err

@@ -25,7 +25,7 @@ from support.zookeeper import zookeeper
 pytestmark = pytest.mark.ordered
 
 APP = """
-version: 1
+version: 2
 app: shop
 release: "1.0"
 services:

@@ -9,7 +9,7 @@ from support.machines import machines
 from support.waiting import wait_for
 
 APP = """
-version: 1
+version: 2
 app: shop
 release: "{release}"
 services:

@@ -26,7 +26,7 @@ from support.waiting import wait_for
 SLOW_S = 300.0
 KEY = "/shared/user/step"
 APP = """
-version: 1
+version: 2
 app: shop
 services:
   writer: {command: [sleep, "86400"], node: any, exclusive: true, ready: spawned, upgrade: {healthy_for: 100ms}}

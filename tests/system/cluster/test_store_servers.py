@@ -24,7 +24,7 @@ from support.zookeeper import Ensemble, zookeeper
 pytestmark = pytest.mark.slow
 
 APP = """
-version: 1
+version: 2
 app: {app}
 release: "{release}"
 services:

@@ -18,7 +18,6 @@ import msgspec
 import pytest
 
 from headworks.client import Client
-from headworks.config.required_format import required_format
 from headworks.model.digests import config_digest
 from headworks.model.specs import PlatformSpec
 from headworks.streams.client.connect import connect
@@ -66,7 +65,6 @@ def start_stored_configuration(here: Site) -> None:
     here.hw("up", "-d", folder=here.root).good()
     spec = msgspec.convert(Client(here.home).config()["spec"], PlatformSpec)
     assert config_digest(spec) == spec.digest
-    assert required_format([spec])[0] == 6
     assert here.hw("store", "get", "/user/colour").good().out.strip() == "blue"
     assert values(broker(here), "volts") == EXPECTED["volts"]
     assert_kept(EXPECTED["silences"], here.hw("alert", "silences", "--json").good().json["silences"])

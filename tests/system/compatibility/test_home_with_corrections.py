@@ -18,7 +18,6 @@ import msgspec
 import pytest
 
 from headworks.client import Client
-from headworks.config.required_format import required_format
 from headworks.model.digests import config_digest
 from headworks.model.specs import PlatformSpec
 from headworks.streams.client.connect import connect
@@ -56,7 +55,6 @@ def check_contents(here: Site) -> None:
     here.hw("up", "-d", folder=here.root).good()
     spec = msgspec.convert(Client(here.home).config()["spec"], PlatformSpec)
     assert config_digest(spec) == spec.digest
-    assert (spec.edition, required_format([spec])[0]) == (2, 7)
     assert here.hw("store", "get", "/user/colour").good().out.strip() == "blue"
     for topic, records in EXPECTED["topics"].items():
         assert_kept(records, values(broker(here), topic))

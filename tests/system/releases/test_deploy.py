@@ -16,7 +16,7 @@ from support.processes import end_tree, with_environment
 from support.waiting import wait_for
 
 APP = """
-version: 1
+version: 2
 app: shop
 release: "{release}"
 build: [[sh, -c, 'echo built > built; id -un']]

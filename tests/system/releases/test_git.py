@@ -12,7 +12,7 @@ from support.cli import Site, site
 from support.waiting import wait_for
 
 APP = """
-version: 1
+version: 2
 app: shop
 test: [[sh, test.sh]]
 services:

@@ -121,7 +121,7 @@ def test_a_package_that_cannot_be_used_changes_nothing(here: Site, about: tuple[
 
 
 def test_no_plugin_code_is_imported_without_plugins(tmp_path: Path) -> None:
-    text = "version: 1\nplatform: p\ntopics: {a: {}}\nstages: {copy: {from: a, to: b}}\n"
+    text = "version: 2\nplatform: p\ntopics: {a: {}}\nstages: {copy: {from: a, to: b}}\n"
     (tmp_path / "platform.yaml").write_text(text)
     code = """
 import json, sys

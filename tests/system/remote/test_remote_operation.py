@@ -16,7 +16,7 @@ from support.terminal import Terminal
 from support.waiting import wait_for
 
 SECRET = "hunter2-of-the-plant"
-PLATFORM = """version: 1
+PLATFORM = """version: 2
 platform: test
 topics: {readings: {}}
 services:
@@ -25,7 +25,7 @@ tasks:
   report: {command: [echo, reported], trigger: manual}
 """
 PUMP = 'echo state > written.txt; echo "pumping with $KEY"; exec sleep 86400\n'
-APP = """version: 1
+APP = """version: 2
 app: %s
 services:
   web: {command: [sh, -c, "echo serving %s; exec sleep 86400"], ready: spawned, upgrade: {healthy_for: 0s}}
@@ -181,7 +181,7 @@ def test_deployers_share_one_app(team: Team) -> None:
     assert bob.hw("deploy", ".").code == 7
     assert "would fail with status 7" in bob.hw("deploy", ".", "--plan").good().err
     stale = (bob.folder / "app.yaml").read_text()
-    bob.write("app.yaml", "version: 2\n" + stale.replace("version: 1\n", ""))
+    bob.write("app.yaml", "version: 2\n" + stale.replace("version: 2\n", ""))
     planned = bob.hw("deploy", ".", "--plan")
     assert planned.code == 7 and "cannot be applied, because your checkout lacks" in planned.out
     bob.write("app.yaml", stale)
@@ -228,7 +228,7 @@ def test_rollback_and_restore_keep_the_files_of_units() -> None:
         assert ann.hw("up", ".", "-d").code == 7
         ann.hw("up", ".", "--overwrite", "--wait").good()
         assert not (server / "pump.sh").exists()
-        ann.write("platform.yaml", "version: 2\n" + platform.replace("pump.sh", "new.sh").replace("version: 1\n", ""))
+        ann.write("platform.yaml", "version: 2\n" + platform.replace("pump.sh", "new.sh").replace("version: 2\n", ""))
         ann.hw("apply").good()
         ann.hw("rollback", "main").good()
         planned = ann.hw("plan", "--json")

@@ -85,7 +85,7 @@ def test_a_list_in_an_app_follows_deployments_and_rollbacks() -> None:
     with modbus_fleet(1) as fleet, site() as here:
         here.up()
         (app := here.folder / "plant").mkdir()
-        (app / "app.yaml").write_text(f"version: 1\napp: plant\n{STAGES}".replace("csv", "xlsx"))
+        (app / "app.yaml").write_text(f"version: 2\napp: plant\n{STAGES}".replace("csv", "xlsx"))
         for hall in ("North", "South"):
             cells = sheet(fleet.ports).replace("North", hall).replace(";", ",")
             (app / "meters.xlsx").write_bytes(workbook(Meters=sheet_xml(cells)))

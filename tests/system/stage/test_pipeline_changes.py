@@ -21,7 +21,7 @@ stages:
     to: sqlite:plant.db?table=sums&upsert=key,time
 """
 APP = """
-version: 1
+version: 2
 app: shop
 env: {TOKEN: "${secret:token:-none}"}
 stages:

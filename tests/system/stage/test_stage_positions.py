@@ -20,7 +20,7 @@ CHAIN = """stages:
 """
 UPLINK = 'topics: {buffer: {}}\nstages: {uplink: {from: buffer, to: "shared:readings"}}'
 APP = """
-version: 1
+version: 2
 app: shop
 release: "1"
 stages:

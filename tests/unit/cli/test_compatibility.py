@@ -54,7 +54,7 @@ def test_find_home_works_under_every_released_import_path(tmp_path) -> None:
 
 @pytest.mark.parametrize(("retries", "changed"), [(0, False), (2, True)])
 def test_the_former_default_backoff_is_a_change_only_for_tasks_that_retry(tmp_path, retries, changed) -> None:
-    text = f"version: 1\nplatform: p\ntasks:\n  report:\n    command: [date]\n    retries: {retries}\n"
+    text = f"version: 2\nplatform: p\ntasks:\n  report:\n    command: [date]\n    retries: {retries}\n"
     old = loaded_from(tmp_path, text + "    restart: {backoff: 100ms, backoff_max: 1m}\n").spec
     planned = plan(old, loaded_from(tmp_path, text).spec)
     assert (planned.changed, planned.changes[0].step) == (changed, "reload" if changed else "none")

@@ -15,7 +15,7 @@ from headworks.deprecations import ALL_COMMANDS, COMMANDS, TLS_OPTIONS, deprecat
 from support.config import loaded_from
 
 ROOT = Path(__file__).parents[3]
-HEAD = "version: 1\nplatform: p\n"
+HEAD = "version: 2\nplatform: p\n"
 RENAMED = [old for old in COMMANDS if "--" not in old]
 STAGE = "topics: {t: {}}\nstages: {s: {from: t, to: 'https://example.org/in#OPTIONS'}}\n"
 
@@ -137,7 +137,7 @@ def test_a_typo_is_not_corrected_to_an_old_spelling(capsys, old: str) -> None:
     assert old.rsplit(maxsplit=1)[-1] not in capsys.readouterr().err
 
 
-@pytest.mark.parametrize(("file", "head"), [("platform.yaml", HEAD), ("app.yaml", "version: 1\napp: shop\n")])
+@pytest.mark.parametrize(("file", "head"), [("platform.yaml", HEAD), ("app.yaml", "version: 2\napp: shop\n")])
 def test_validate_reports_old_spellings_and_succeeds(capsys, tmp_path: Path, file: str, head: str) -> None:
     (tmp_path / file).write_text(head + "services: {web: {command: [sh], cpus: 0}}\n")
     assert main(["--home", str(tmp_path / "home"), "validate", str(tmp_path), "--json"]) == 0

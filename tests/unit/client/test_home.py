@@ -20,7 +20,7 @@ from headworks.client.find_home import (
 from headworks.errors import NotFound, Refused
 from headworks.host.processes import pid_file_content
 
-PLATFORM = "version: 1\nplatform: {}\n"
+PLATFORM = "version: 2\nplatform: {}\n"
 
 
 def make(folder: Path, *platforms: str, running: str = "") -> dict[str, str]:
@@ -84,7 +84,7 @@ def test_the_nearest_platform_file_selects_the_home(tmp_path: Path) -> None:
 
 def test_an_invalid_platform_file_does_not_fall_back_to_another_platform(tmp_path: Path) -> None:
     env = make(tmp_path, "other", running="other")
-    for text in ("version: 1\n", "tasks: [\n", "platform: a b\n"):
+    for text in ("version: 2\n", "tasks: [\n", "platform: a b\n"):
         (tmp_path / "platform.yaml").write_text(text)
         with pytest.raises(Refused, match=r"platform\.yaml"):
             find_home(folder=tmp_path, env=env)

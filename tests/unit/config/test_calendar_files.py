@@ -9,7 +9,7 @@ from headworks.config.reading.platform_name import name_of_platform
 from headworks.model.scheduling.triggers import Cron
 
 PLATFORM = """
-version: 1
+version: 2
 platform: p
 calendars: {closed: {file: closed.txt}}
 tasks: {t: {command: [echo], trigger: {cron: 0 9 * * *, except: closed}}}

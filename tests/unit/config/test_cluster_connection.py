@@ -68,7 +68,7 @@ def test_a_plan_names_the_settings_that_differ(tmp_path: Path) -> None:
 
 
 def test_a_plan_identifies_the_ca_by_its_key(tmp_path: Path) -> None:
-    text = "version: 1\nplatform: p\nservices: {web: {command: [x]}}\n"
+    text = "version: 2\nplatform: p\nservices: {web: {command: [x]}}\n"
     text += "engines: {streams: {servers: 'a:9093', tls: {ca: NAME}}}\n"
     for name in ("a.pem", "b.pem"):
         (tmp_path / name).touch()

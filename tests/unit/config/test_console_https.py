@@ -8,7 +8,7 @@ from headworks.config.reading.diagnostics import ConfigError
 
 
 def platform(directory, console):
-    (directory / "platform.yaml").write_text(f"version: 1\nplatform: test\nconsole: {console}\n")
+    (directory / "platform.yaml").write_text(f"version: 2\nplatform: test\nconsole: {console}\n")
     return load(directory, checks=Checks()).spec
 
 

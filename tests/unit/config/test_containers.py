@@ -27,7 +27,7 @@ DIGEST = "sha256:" + "0" * 64
 
 
 def load(directory: Path, unit: str) -> PlatformSpec:
-    return loaded_from(directory, f"version: 1\nplatform: p\nservices:\n  web: {{{unit}}}", Checks(machine=True)).spec
+    return loaded_from(directory, f"version: 2\nplatform: p\nservices:\n  web: {{{unit}}}", Checks(machine=True)).spec
 
 
 def test_the_program_user_and_directory_belong_to_the_container(tmp_path: Path) -> None:

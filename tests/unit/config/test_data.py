@@ -17,7 +17,7 @@ HOOKS = "ready: {tcp: 5432}, data: {directory: db, dump: [dump], load: [load]}"
 
 
 def platform_unit(directory: Path, settings: str, variables: str = "") -> UnitSpec:
-    text = f"version: 1\nplatform: p\nvars: {{{variables}}}\nservices:\n  db: {{{settings}}}\n"
+    text = f"version: 2\nplatform: p\nvars: {{{variables}}}\nservices:\n  db: {{{settings}}}\n"
     return loaded_from(directory, text).spec.units["main/db"]
 
 
@@ -25,7 +25,7 @@ def app(home: Path, settings: str, other: str = "") -> LoadedApp:
     release = home / "modules/shop/version/1"
     release.mkdir(parents=True, exist_ok=True)
     units = f"  db: {{command: [db, '${{data_dir}}'], {settings}}}\n  web: {{command: [web], {other}}}\n"
-    (release / "app.yaml").write_text(f"version: 1\napp: shop\nservices:\n{units}")
+    (release / "app.yaml").write_text(f"version: 2\napp: shop\nservices:\n{units}")
     return load_app(release, PlatformContext(PlatformSpec("p", {}, root="/srv"), str(home)), Checks())
 
 

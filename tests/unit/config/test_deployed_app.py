@@ -19,7 +19,7 @@ PLATFORM = PlatformSpec(
     {"site": "north", "other": "${env:NOT_SET}"}, "/srv/plant", topics={"orders": TopicSpec("orders", origin="x:1")},
 )  # fmt: skip
 APP = """
-version: 1
+version: 2
 app: shop
 release: 1.4
 build: [[python3, build.py, "${site}"]]
@@ -105,9 +105,9 @@ def test_a_new_release_changes_only_modified_units(tmp_path: Path) -> None:
         ('"${site}"]]', '"${sight}"]]', "app.yaml:5:30: undefined variable `sight`"),
         ("[main/db]", "[main/dbs]", "unknown unit `main/dbs`"),
         ("build: [[python3, build.py", "build: [python3, [build.py", "app.yaml:5:9: a command must be a list"),
-        ("version: 1", "version: 1\nconsole: true", "unknown key `console` in an app file"),
-        ("version: 1", "version: 1\ninclude: more.yaml", "this file declares an app other than `shop`"),
-        ("version: 1", "version: 1\ninclude: ../outside.yaml", "this file is outside the release"),
+        ("version: 2", "version: 2\nconsole: true", "unknown key `console` in an app file"),
+        ("version: 2", "version: 2\ninclude: more.yaml", "this file declares an app other than `shop`"),
+        ("version: 2", "version: 2\ninclude: ../outside.yaml", "this file is outside the release"),
     ],
 )
 def test_invalid_app_files_are_rejected(tmp_path: Path, old: str, new: str, told: str) -> None:
@@ -126,7 +126,7 @@ def test_invalid_app_files_are_rejected(tmp_path: Path, old: str, new: str, told
         ({"platform.yaml": "platform: x"}, "it has no app.yaml (use `hw up` to run a platform.yaml"),
         ({"app.yaml": "services: {}"}, "app.yaml has no `app:` key"),
         ({"app.yaml": "```yaml\napp: shop\n```"}, "cannot deploy here: app.yaml:1: "),
-        ({"app.yaml": "version: 1\n\tkeep: 3\napp: shop"}, "cannot deploy here: app.yaml:2: "),
+        ({"app.yaml": "version: 2\n\tkeep: 3\napp: shop"}, "cannot deploy here: app.yaml:2: "),
         ({"app.yaml": "app: main"}, "invalid app name `main`"),
         ({"app.yaml": "app: headworks"}, "invalid app name `headworks`"),
         ({"app.yaml": "app: ../x"}, "invalid app name `../x`"),
@@ -230,7 +230,7 @@ def test_paths_with_a_common_prefix_can_be_shared(tmp_path: Path) -> None:
 @pytest.mark.parametrize("key", ["build: {}", "test: {}", "services:\n  api:\n    command: [api]\n    test: {}"])
 def test_one_command_needs_no_outer_list(tmp_path: Path, key: str) -> None:
     def read(name: str, value: str) -> object:
-        app = load(tmp_path / name, f"version: 1\napp: shop\n{key.format(value)}\n")
+        app = load(tmp_path / name, f"version: 2\napp: shop\n{key.format(value)}\n")
         return app.settings.build, app.settings.test, app.tests
 
     assert read("flat", "[pytest, -q]") == read("nested", "[[pytest, -q]]") != read("two", "[[pytest], [-q]]")

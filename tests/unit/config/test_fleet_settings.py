@@ -7,10 +7,8 @@ import pytest
 from headworks.config.building.host_checks import Checks
 from headworks.config.deployed_app import PlatformContext, load_app
 from headworks.config.reading.diagnostics import ConfigError
-from headworks.config.required_format import required_format
 from headworks.config.run_environment import RunFacts, expand_unit
 from headworks.errors import Refused
-from headworks.model.home_format import FORMATS
 from headworks.model.specs import PlatformSpec, UnitSpec
 
 
@@ -34,6 +32,6 @@ def test_a_malformed_selector_is_rejected(tmp_path: Path, node: str) -> None:
 def test_a_missing_label_needs_a_default(tmp_path: Path) -> None:
     facts = RunFacts(str(tmp_path), "a/s#1", 0.0)
     unit = load(tmp_path, argument="${label:site:-none}")
-    assert expand_unit(unit, facts).argv[1] == "none" and required_format([unit])[0] == FORMATS["0.2.0"]
+    assert expand_unit(unit, facts).argv[1] == "none"
     with pytest.raises(Refused, match="label `site` does not exist"):
         expand_unit(load(tmp_path, argument="${label:site}"), facts)

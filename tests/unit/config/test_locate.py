@@ -12,11 +12,11 @@ from headworks.errors import NotFound, Refused
 UNITS = "tasks:\n  greet: {command: [echo, hello]}\n"
 SAVED = {
     "first": f"platform: plant-7\n{UNITS}",
-    "after the version": f"# ours\n\nversion: 1\nplatform: plant-7  # the old one\n{UNITS}",
+    "after the version": f"# ours\n\nversion: 2\nplatform: plant-7  # the old one\n{UNITS}",
     "last": f"{UNITS}platform: plant-7\n",
     "with a byte order mark": f"\ufeffplatform: plant-7\n{UNITS}",
-    "with line ends of Windows": f"version: 1\nplatform: plant-7\n{UNITS}".replace("\n", "\r\n"),
-    "with line ends of old Macs": f"version: 1\nplatform: plant-7\n{UNITS}".replace("\n", "\r"),
+    "with line ends of Windows": f"version: 2\nplatform: plant-7\n{UNITS}".replace("\n", "\r\n"),
+    "with line ends of old Macs": f"version: 2\nplatform: plant-7\n{UNITS}".replace("\n", "\r"),
     "indented": "  platform: plant-7\n  tasks:\n    greet: {command: [echo, hello]}\n",
     "as JSON": '{\n  "version": 1,\n  "platform": "plant-7",\n  "tasks": {"greet": {"command": ["echo", "hello"]}}\n}',
     "as JSON in a line": '{"tasks": {"platform": {"command": ["echo"]}}, "platform": "plant-7"}',
@@ -42,7 +42,7 @@ def test_the_platform_name_may_come_from_an_included_file(tmp_path: Path) -> Non
 
 
 def test_the_platform_name_of_the_top_layer_wins(tmp_path: Path) -> None:
-    texts = {"a.yaml": f"platform: one\n{UNITS}", "b.yaml": "platform: two\n", "c.yaml": "version: 1\n"}
+    texts = {"a.yaml": f"platform: one\n{UNITS}", "b.yaml": "platform: two\n", "c.yaml": "version: 2\n"}
     for name, text in texts.items():
         (tmp_path / name).write_text(text)
     named = [tmp_path / name for name in texts]
@@ -60,9 +60,9 @@ def test_a_later_error_does_not_hide_the_platform_name(tmp_path: Path) -> None:
         (UNITS, "has no `platform:`"),
         ("", "error"),
         ("- platform\n- x\n", "error"),
-        ("platform: null\nversion: 1\n", "has no `platform:`"),
+        ("platform: null\nversion: 2\n", "has no `platform:`"),
         ("platform: ../other\n", "invalid platform name"),
-        ("platform: two\n  words\nversion: 1\n", "invalid platform name"),
+        ("platform: two\n  words\nversion: 2\n", "invalid platform name"),
         ("tasks: [\nplatform: x\n", "error"),
     ],
 )

@@ -11,7 +11,7 @@ from support.config import loaded_from
 
 def test_the_node_name_follows_cluster_membership(tmp_path: Path) -> None:
     text = """
-version: 1
+version: 2
 platform: p
 tasks:
   a: {command: [echo, '${node}'], env_file: '${node}.env'}
@@ -39,7 +39,7 @@ tasks:
 )
 def test_an_invalid_secret_reference_is_a_configuration_error(tmp_path: Path, unit: str, reference: str) -> None:
     with pytest.raises(ConfigError) as raised:
-        loaded_from(tmp_path, "version: 1\nplatform: p\n" + unit.replace("REFERENCE", reference), Checks.here(tmp_path))
+        loaded_from(tmp_path, "version: 2\nplatform: p\n" + unit.replace("REFERENCE", reference), Checks.here(tmp_path))
     assert any(
         "invalid secret name" in error.message or "unterminated" in error.message for error in raised.value.errors
     )

@@ -140,11 +140,11 @@ def test_an_applied_configuration_keeps_its_digest(tmp_path: Path) -> None:
 
 def test_a_plan_reports_topic_changes(tmp_path: Path) -> None:
     old = loaded_from(
-        tmp_path, "version: 1\nplatform: p\ntopics: {a: {}, b: {retention: 1d}, c: {}, e: {}, f: {}}\n"
+        tmp_path, "version: 2\nplatform: p\ntopics: {a: {}, b: {retention: 1d}, c: {}, e: {}, f: {}}\n"
     ).spec
     new = loaded_from(
         tmp_path,
-        "version: 1\nplatform: p\ntopics: {b: {partitions: 2}, c: {}, d: {}, e: {retention: 1h}, f: {compact: true}}\n",
+        "version: 2\nplatform: p\ntopics: {b: {partitions: 2}, c: {}, d: {}, e: {retention: 1h}, f: {compact: true}}\n",
     ).spec
     changes = [(change.topic, change.step, change.why) for change in plan(old, new).topics]
     gone = "deletes records without a key and all but the newest record of each key"

@@ -18,7 +18,7 @@ from headworks.nodes.published import is_fronted
 
 def service(directory: Path, settings: str) -> UnitSpec:
     (directory / "platform.yaml").write_text(
-        "version: 1\nplatform: test\nvolumes: {files: {}}\nservices:\n  other: {command: [other], proxy: 9000}\n"
+        "version: 2\nplatform: test\nvolumes: {files: {}}\nservices:\n  other: {command: [other], proxy: 9000}\n"
         f"  web: {{command: [serve, $PORT, x$PORTAL], {settings}}}\n"
     )
     return load(directory, checks=Checks()).spec.units["main/web"]

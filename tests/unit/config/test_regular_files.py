@@ -13,7 +13,7 @@ def test_a_fifo_is_refused_without_blocking(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")
     names = [str(tmp_path / "pipe"), "pipe"]
     (tmp_path / "platform.yaml").write_text(
-        "version: 1\nplatform: p\ninclude: [pipe]\ncalendars: {c: {file: pipe}}\nservices: {a: {command: [a]}}\n"
+        "version: 2\nplatform: p\ninclude: [pipe]\ncalendars: {c: {file: pipe}}\nservices: {a: {command: [a]}}\n"
     )
     with pytest.raises(ConfigError) as raised:
         load(tmp_path)

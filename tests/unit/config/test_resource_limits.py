@@ -13,7 +13,7 @@ from support.config import loaded_from
 
 def load(directory: Path, limits: str, checks: Checks | None = None) -> Loaded:
     return loaded_from(
-        directory, f"version: 1\nplatform: p\nservices:\n  web: {{command: [sh], limits: {{{limits}}}}}", checks
+        directory, f"version: 2\nplatform: p\nservices:\n  web: {{command: [sh], limits: {{{limits}}}}}", checks
     )
 
 

@@ -11,7 +11,7 @@ from support.config import loaded_from
 
 
 def unit(folder: Path, text: str) -> UnitSpec:
-    (unit_spec,) = loaded_from(folder, f"version: 1\nplatform: p\n{text}\n").spec.units.values()
+    (unit_spec,) = loaded_from(folder, f"version: 2\nplatform: p\n{text}\n").spec.units.values()
     return unit_spec
 
 

@@ -193,7 +193,7 @@ def test_a_schema_loads_no_other_document() -> None:
 
 
 def configuration(folder: Path, schema: dict[str, Any], home: Path) -> Any:
-    (folder / "platform.yaml").write_text("version: 1\nplatform: p\ntopics: {raw: {schema: raw.json}}\n")
+    (folder / "platform.yaml").write_text("version: 2\nplatform: p\ntopics: {raw: {schema: raw.json}}\n")
     (folder / "raw.json").write_text(json.dumps(schema))
     return load(folder, checks=Checks.here(home)).spec
 
@@ -239,8 +239,8 @@ def test_a_schema_downgrade_reports_its_effect_on_newer_records(tmp_path: Path) 
 
 
 def test_a_topic_belongs_to_all_apps(tmp_path: Path) -> None:
-    (tmp_path / "platform.yaml").write_text("version: 1\nplatform: p\ninclude: [more.yaml]\ntopics: {raw: {}}\n")
-    (tmp_path / "more.yaml").write_text("version: 1\napp: more\ntopics: {raw: {}}\n")
+    (tmp_path / "platform.yaml").write_text("version: 2\nplatform: p\ninclude: [more.yaml]\ntopics: {raw: {}}\n")
+    (tmp_path / "more.yaml").write_text("version: 2\napp: more\ntopics: {raw: {}}\n")
     with pytest.raises(ConfigError) as caught:
         load(tmp_path)
     assert "topic `raw` is already declared" in caught.value.render()

@@ -9,12 +9,11 @@ from pkgutil import resolve_name
 from typing import Any
 
 import pytest
-
-from headworks.config import load
-from headworks.connector_api.declaration import Option
-from headworks.connector_api.registry import DECLARATIONS, EXTRAS, SOURCES, TARGETS, connectors_of
 from headworks.connector_api.versions import used_features
 from headworks.model.compatibility import UsedSetting
+
+from headworks.config import load
+from headworks.connector_api.registry import DECLARATIONS, EXTRAS, SOURCES, TARGETS, connectors_of
 from headworks.model.home_format import FORMATS
 from headworks.model.stage.specs import StageSpec
 from support.tidy import ROOT
@@ -28,8 +27,8 @@ def parse(text, declared):
     path, options = split_path(text, declared, "`x7+file:`")
     return Address("x7+file", path, "", options)
 
-SCHEME = Scheme("x7+file", "X7", parse, extra="x7", form="x7+file:PATH", since="0.4.0", is_local=True)
-OPTIONS = {"block": Option(any_text, "The block size", since="0.5.0")}
+SCHEME = Scheme("x7+file", "X7", parse, extra="x7", form="x7+file:PATH", is_local=True)
+OPTIONS = {"block": Option(any_text, "The block size")}
 TARGETS = (
     Connector(
         SCHEME,
@@ -53,7 +52,6 @@ from headworks import extras
 from headworks.cli.remote.live_data import stage_paths
 from headworks.config import load
 from headworks.config.needed_extras import platform_extras
-from headworks.config.required_format import required_format
 from headworks.config.schema.stages import Stage
 from headworks.errors import Refused
 from headworks.system.requests.renamed_stages import check_renamed
@@ -62,7 +60,6 @@ old, new = load("old.yaml"), load("new.yaml")
 facts = {
     "warnings": [warning.message for warning in new.warnings],
     "extras": {extra: extras.is_installed(extra) for extra in platform_extras(old.spec)},
-    "formats": [required_format([loaded.spec])[0] for loaded in (old, new)],
     "paths": list(stage_paths(old.spec.units["main/old"])),
     "reference": Stage.model_fields["to"].description + generate.options_table("target x7+file"),
 }
@@ -98,18 +95,15 @@ def test_a_package_has_tests_and_an_example_that_uses_it(package: Path) -> None:
     declaration = DECLARATIONS[PACKAGES.index(package)]
     declared = (*getattr(declaration, "SOURCES", ()), *getattr(declaration, "TARGETS", ()))
     used = {address.kind for unit in spec.units.values() if unit.stage for _, address, _ in connectors_of(unit.stage)}
-    assert spec.edition == 2
     assert used & {connector.scheme.name for connector in declared}
 
 
-def test_every_declared_function_and_release_exists() -> None:
+def test_every_declared_function_exists() -> None:
     for connector in (*SOURCES.values(), *TARGETS.values()):
         scheme = connector.scheme
         names = (connector.constructor, connector.preview, connector.recompute, connector.archive)
         for name in filter(None, (*names, scheme.slots, scheme.locate, scheme.lookup)):
             assert callable(resolve_name(name))
-        releases = {option.since for option in connector.options.values() if isinstance(option, Option)}
-        assert {scheme.since, *releases} <= {"", *FORMATS}
 
 
 def test_validation_imports_no_driver(tmp_path: Path) -> None:

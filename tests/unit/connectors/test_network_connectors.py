@@ -22,7 +22,7 @@ def test_connectors_require_known_extras() -> None:
 
 @pytest.mark.parametrize(("setting", "default_s"), [("", 1.0), ("commit_interval: 10s", 10.0)])
 def test_the_commit_interval_applies_to_sources_that_can_wait(tmp_path: Path, setting: str, default_s: float) -> None:
-    text = f"""version: 1
+    text = f"""version: 2
 platform: p
 {setting}
 stages:

@@ -13,7 +13,6 @@ def values(history, field):
 
 
 def test_odd_values_return_to_their_field_after_merges_and_corrections(history):
-    history.stage.edition = 2
     history.archive(row("a", 1, v=1.5, on=True))
     history.archive(row("a", 1.1, v="OVER", on=0), row("a", 1.2, v=True, on="jammed"))
     history.archive(row("a", 1.3, v="OFF", on=False), row("b", 1.4, v=2.5), row("a", 1.5, v=None))
@@ -26,6 +25,5 @@ def test_odd_values_return_to_their_field_after_merges_and_corrections(history):
 
 
 def test_a_field_that_is_merely_named_like_their_column_stays_separate(history):
-    history.stage.edition = 2
     history.archive(row("a", 1, code=7, code_text="jam"), row("a", 1.1, code=None, code_text="unknown"))
     assert (values(history, "code"), values(history, "code_text")) == ([7, None], ["jam", "unknown"])

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from headworks.config import ConfigError
 from headworks.config.planning import plan
-from headworks.config.required_format import required_format
 from headworks.errors import Refused
 from headworks.historian.reports.descriptions import definitions
 from headworks.historian.reports.ranges import calendar_of
@@ -370,12 +369,6 @@ def test_a_measure_does_not_depend_on_a_peak_beside_it(tmp_path):
         for measures in ([counter], [counter, replace(counter, name="kw", peak_s=900.0)])
     )
     assert both["increase"] == alone["increase"] == 6 and not alone["notes"] and both["notes"].startswith("kw: ")
-
-
-def test_older_versions_must_not_ignore_the_new_settings(tmp_path):
-    old = required_format([configured(tmp_path, 'shifts: {day: "06:00"}\n' + report_text("per: shift"))])
-    new = [SHIFTS, report_text('bands: {a: "06:00"}'), report_text("by: []", "c: {cost: kwh, price: 1}")]
-    assert all(required_format([configured(tmp_path, text)])[0] > old[0] for text in new)
 
 
 @pytest.mark.parametrize(

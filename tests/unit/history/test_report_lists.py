@@ -8,7 +8,6 @@ from headworks.cli.plan_output import plan_lines
 from headworks.cli.text import Display
 from headworks.config import ConfigError
 from headworks.config.planning import plan
-from headworks.config.required_format import required_format
 from headworks.connector_api.lists.device_lists import unpack
 from headworks.signals.labels import topic_labels
 from support.config import loaded_from
@@ -84,14 +83,11 @@ def test_the_dated_tags_of_a_device_label_it(history, tmp_path):
     assert months(history, spec) == [("B", 14_880, 2, 1), ("A", 13_440, 2, 1)]
 
 
-def test_a_stage_uses_its_current_rows_and_older_versions_refuse_the_dates(tmp_path):
+def test_a_stage_uses_its_current_rows(tmp_path):
     plain = configured(tmp_path, "m2,10.0.0.2,B\n", header="name,host,hall\nm1,10.0.0.1,A\n", option="").spec
     dated = configured(tmp_path, MOVED + "old,10.0.0.1,A,,2025-01-01\n", option="").spec
     assert dated.units["main/meters"].stage.devices == plain.units["main/meters"].stage.devices
     assert not plan(plain, dated).restarted
-    assert required_format([plain])[0] < 8
-    for layout in ("keys", "hosts"):
-        assert required_format([configured(tmp_path, RETIRED, layout).spec])[0] == 8
 
 
 def test_a_retired_device_keeps_its_last_labels_for_searches(tmp_path):

@@ -52,7 +52,6 @@ def cells(history, spec, *arguments, **settings):
     return [(cell[spec.name], cell["coverage"], cell["notes"]) for cell in rows]
 
 
-@pytest.mark.parametrize("edition", [1, 2])
 @pytest.mark.parametrize(
     "invalid",
     [
@@ -67,8 +66,7 @@ def cells(history, spec, *arguments, **settings):
     ],
     ids=json.dumps,
 )
-def test_an_invalid_reading_ends_a_value(history, edition, invalid):
-    history.stage.edition = edition
+def test_an_invalid_reading_ends_a_value(history, invalid):
     history.archive(reading(0, v=10))
     history.archive(reading(6, **invalid), reading(12, v=10))
     assert cells(history, measure("integral")) == [(180, 0.75, "")]

@@ -13,7 +13,7 @@ from support.config import loaded_from
 
 def check(home, settings):
     """Run the readiness check of a service against a real server; return its result and the request's lines."""
-    spec = loaded_from(home, f"version: 1\nplatform: p\nservices:\n  web: {{command: [date], {settings}}}\n").spec
+    spec = loaded_from(home, f"version: 2\nplatform: p\nservices:\n  web: {{command: [date], {settings}}}\n").spec
     probe = expand_unit(spec.units["main/web"], RunFacts(str(home), "main/web#1", 0.0)).ready.probe
     lines = []
 

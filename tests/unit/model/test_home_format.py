@@ -1,4 +1,4 @@
-"""Data that an older version cannot read has a higher format number, and is not written until that is allowed."""
+"""The words in the stored state, which earlier homes have and the previous release must be able to read."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -7,19 +7,14 @@ from typing import Any
 import msgspec
 
 from headworks.model.alarms.alerts import Alert
-from headworks.model.codec import AppliedConfig
-from headworks.model.compatibility import spec_fields
-from headworks.model.events import ConfigApplied
-from headworks.model.home_format import FORMAT, NEW_VALUES, needs_newer
 from headworks.model.releases.releases import Deployment, Release
-from headworks.model.specs import PlatformSpec, Probe, UnitSpec
+from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.state import Instance, PreviousSpec, Request, TriggerState
 from headworks.system.loop.state_store import Part
-from support.spec_fields import field_paths
 
 KNOWN = Path(__file__).parents[2] / "support" / "stored_words.txt"
 STORED = (
-    Alert, AppliedConfig, Deployment, Instance, Part, PreviousSpec, Release, Request, TriggerState, UnitSpec,
+    Alert, Deployment, Instance, Part, PlatformSpec, PreviousSpec, Release, Request, TriggerState, UnitSpec,
 )  # fmt: skip
 
 
@@ -37,27 +32,10 @@ def words_of(schema: Any, field: str) -> Iterator[str]:
             yield from words_of(inner, field)
 
 
-def test_each_new_literal_of_a_known_field_raises_the_format() -> None:
-    """Older versions ignore new fields, but refuse the whole state if it has an unknown literal.
-
-    Declare new values of a spec field with `NewValues`, and list those of new fields in support/stored_words.txt.
-    """
+def test_the_stored_literals_change_only_with_the_format() -> None:
+    """A version ignores unknown fields, but refuses the whole state if it has an unknown literal."""
     known = set(KNOWN.read_text().splitlines())
     _, schemas = msgspec.json.schema_components(STORED)
     literals = {word for name, schema in schemas.items() for word in words_of(schema, name)}
-    explained = {word for number, words in NEW_VALUES.items() if number > 2 for word in words}
-    for _, (*_, (struct, name)) in field_paths():
-        if field := spec_fields(struct).get(name):
-            explained |= {f"{struct.__name__}.{name} {value}" for added in field.new_values for value in added.values}
-    fields = {word.partition(" ")[0] for word in known}
-    assert {word for word in literals - known - explained if word.partition(" ")[0] in fields} == set(), "see NewValues"
-    assert literals - known - explained == set(), f"new fields: add these lines to {KNOWN.name}"
+    assert literals - known == set(), f"add these lines to {KNOWN.name}; a new value of an old field needs a new format"
     assert known - literals == set(), "older homes have these words"
-    assert max(NEW_VALUES) <= FORMAT
-
-
-def test_a_literal_of_a_newer_format_is_found_at_any_depth() -> None:
-    unit = UnitSpec("main", "a", "service", ("a",), "/", health=Probe("log", "x"))
-    event = ConfigApplied(PlatformSpec("p", {"main/a": unit}))
-    assert needs_newer(event, 1) == "Probe.kind log" and needs_newer(event, FORMAT) == ""
-    assert needs_newer(ConfigApplied(PlatformSpec("p", {})), 1) == ""

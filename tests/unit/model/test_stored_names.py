@@ -6,12 +6,13 @@ from typing import Any
 import msgspec
 import pytest
 
-from headworks.model.codec import AppliedConfig
+from headworks.model.codec import decode_state, encode_entry
 from headworks.model.events import HistoryEvent
+from headworks.model.keys import PLATFORM_KEY
 from headworks.model.scheduling.trigger_input import InputItem, RunInput, TriggerInput, WatchedInput
 from headworks.model.scheduling.triggers import StoreChange, Trigger
-from headworks.model.specs import UnitSpec
-from headworks.model.state import Instance, PreviousSpec, Run, Start, Status, TriggerState
+from headworks.model.specs import PlatformSpec, UnitSpec
+from headworks.model.state import Instance, PreviousSpec, Run, Start, State, Status, TriggerState
 
 FILES = TriggerInput("/in/", (InputItem("a.csv", 7, 1.5),))
 FILES_STORED = {"source": "/in/", "arrivals": [["a.csv", 7, 1.5]]}
@@ -46,11 +47,6 @@ WATCHED_STORED = {"places": {"7": 0}, "pending": [["a.csv", 7, 1.5]], "last_at":
             HistoryEvent("RunReady", "main/a", 1.0, "ready", {"run": "main/a#1"}),
             {"kind": "RunReady", "about": "main/a", "at": 1.0, "text": "ready", "data": {"run": "main/a#1"}},
         ),
-        (
-            AppliedConfig(3, "p", "d", "/r"),
-            {"platform_start": 3, "name": "p", "digest": "d", "root": "/r", "engines": {}, "vars": {}, "topics": {},
-             "shared_topics": ["*"]},
-        ),
     ],
 )  # fmt: skip
 def test_an_entry_is_stored_under_its_old_names(value: Any, stored: dict[str, Any]) -> None:
@@ -79,3 +75,12 @@ def test_a_previous_spec_and_a_trigger_keep_their_old_names() -> None:
     stored = b'{"type":"change","prefix":"/a","overlap":"buffer_one"}'
     assert msgspec.json.encode(StoreChange("/a")) == stored
     assert msgspec.json.decode(stored, type=Trigger) == StoreChange("/a")
+
+
+def test_the_head_is_stored_under_its_old_names() -> None:
+    state = State(PlatformSpec("p", {}, root="/r", digest="d"), platform_start=3)
+    stored = {"platform_start": 3, "name": "p", "digest": "d", "root": "/r", "topics": {}, "shared_topics": ["*"]}
+    encoded = json.loads(encode_entry(state, PLATFORM_KEY))
+    assert {name: encoded.get(name) for name in stored} == stored and "units" not in encoded
+    decoded = decode_state([(PLATFORM_KEY, json.dumps(stored).encode())])
+    assert (decoded.spec, decoded.platform_start) == (state.spec, 3)

@@ -53,7 +53,7 @@ def test_valid_destination_urls_are_parsed(url, expected) -> None:
 )
 def test_invalid_settings_are_rejected(tmp_path, alerts: str, message: str) -> None:
     with pytest.raises(Error) as caught:
-        loaded_from(tmp_path, f"version: 1\nplatform: test\nalerts: {alerts}\n")
+        loaded_from(tmp_path, f"version: 2\nplatform: test\nalerts: {alerts}\n")
     assert message in caught.value.render()
 
 

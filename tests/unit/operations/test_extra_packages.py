@@ -72,7 +72,7 @@ def test_a_failed_installation_from_a_bundle_is_refused_and_removed(prefix, tmp_
 
 def test_a_removed_extra_is_a_fault_unless_the_units_have_it(tmp_path, monkeypatch):
     stage = "topics: {t: {}}\nstages: {a: {from: 'mqtt://h/#', to: t}}"
-    (tmp_path / "platform.yaml").write_text(f"version: 1\nplatform: test\n{stage}\n")
+    (tmp_path / "platform.yaml").write_text(f"version: 2\nplatform: test\n{stage}\n")
     spec = load(tmp_path).spec
     assert not list(extra_conditions(tmp_path, spec))
     monkeypatch.setitem(sys.modules, "paho", None)
@@ -144,5 +144,5 @@ def test_the_hint_of_a_unit_names_the_environment_of_headworks(tmp_path, monkeyp
     ],
 )
 def test_required_extras_are_derived_from_the_configuration(tmp_path, text, needed):
-    (tmp_path / "platform.yaml").write_text(f"version: 1\nplatform: test\n{text}\n")
+    (tmp_path / "platform.yaml").write_text(f"version: 2\nplatform: test\n{text}\n")
     assert platform_extras(load(tmp_path).spec) == needed

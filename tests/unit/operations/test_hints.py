@@ -15,7 +15,7 @@ from headworks.operations.doctor import CheckedPlatform, resource_limits
 from headworks.operations.machine_hints import hints
 from support.config import loaded_from
 
-WAITS = """version: 1
+WAITS = """version: 2
 platform: p
 tasks:
   load: {command: [x], trigger: {file: inbox/*.csv}}
@@ -56,7 +56,7 @@ def test_no_directory_is_suggested_for_a_path_with_shell_syntax(tmp_path: Path, 
 def test_a_zone_that_differs_from_the_host_is_reported_unless_configured(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    text = "version: 1\nplatform: p\ntasks:\n  a: {command: [x], trigger: {cron: 0 6 * * *}}\n"
+    text = "version: 2\nplatform: p\ntasks:\n  a: {command: [x], trigger: {cron: 0 6 * * *}}\n"
     monkeypatch.setenv("TZ", "Europe/Berlin")
     (hint,) = hints(loaded_from(tmp_path, text))
     assert hint.startswith(

@@ -17,7 +17,7 @@ from support.waiting import wait_for
 def test_files_are_mapped_to_the_services_that_read_them(tmp_path: Path) -> None:
     (tmp_path / "platform.yaml").write_text(
         """
-version: 1
+version: 2
 platform: p
 vars: {motto: "${file:motto.txt}"}
 services:

@@ -7,7 +7,7 @@ import pytest
 
 from headworks.cli.main import main
 
-PLATFORM = "version: 1\nplatform: plant\ntopics: {raw: {}}\nstages: {copy: {from: raw, to: copy}}\n"
+PLATFORM = "version: 2\nplatform: plant\ntopics: {raw: {}}\nstages: {copy: {from: raw, to: copy}}\n"
 TEST = "tests: {%s: {input: {raw: [{value: {n: 1}}]}, expect: {copy: [{value: {n: %d}}]}}}"
 
 

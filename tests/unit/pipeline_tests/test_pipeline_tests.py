@@ -14,7 +14,7 @@ from headworks.pipeline_tests.recording import recorded_test, save_test
 from headworks.streams.log.record_batch import Record
 
 PLATFORM = """
-version: 1
+version: 2
 platform: plant
 env: {TOKEN: "${secret:token}", KEY: "${file:private/key}"}
 env_file: .env

@@ -25,7 +25,7 @@ from headworks.records.sql.statements import columns_of
 from headworks.records.sql.window_query import WindowQuery
 from headworks.records.typed_records import decode_columns, decode_fields
 from headworks.streams.log.record_batch import Record
-from support.differential.batches import WINDOW_QUERIES, batch
+from support.record_batches import WINDOW_QUERIES, batch
 from support.sizes import FIRST_SEED, size
 
 TIME_MS = 1_800_000_000_000
@@ -75,7 +75,7 @@ def each_timestamp(texts: list[str | None], field_type: FieldType) -> pa.Array:
 @pytest.mark.parametrize("sql", WINDOW_QUERIES)
 def test_windows_have_the_results_of_the_row_path(sql: str, monkeypatch: pytest.MonkeyPatch) -> None:
     def outcome_of(chance: Random) -> list[Any]:
-        query = WindowQuery(sql, edition=chance.choice((1, 2)))
+        query = WindowQuery(sql)
         windows = [(query.run(enumerate(records_of(chance)), TIME_MS), query.filtered) for _ in range(3)]
         is_truncated = len(query.warnings) >= rows.WARNINGS_MAX  # a run is checked column by column
         return [windows, is_truncated or sorted(query.warnings)]
@@ -86,7 +86,7 @@ def test_windows_have_the_results_of_the_row_path(sql: str, monkeypatch: pytest.
 
 def test_archives_have_the_tables_of_the_row_path(monkeypatch: pytest.MonkeyPatch) -> None:
     def outcome_of(chance: Random) -> list[Any]:
-        columns = Columns(pa.schema([]), edition=chance.choice((1, 2)))
+        columns = Columns(pa.schema([]))
         tables = [columns.table(records_of(chance)) for _ in range(3)]
         contents = [(table.schema.serialize().to_pybytes(), repr(table.to_pydict())) for table in tables]
         return [contents, columns.placeholders, columns.mixed, columns.separated]

@@ -144,34 +144,31 @@ def test_another_protocol_is_a_new_source() -> None:
 
 
 @pytest.mark.parametrize(
-    ("kind", "is_required", "limit_s", "state"),
+    ("kind", "limit_s", "state"),
     [
-        ("lost", True, WAIT_S, "failed"),
-        ("lost", False, WAIT_S, "passed"),
-        ("doubtful", True, WAIT_S, "passed"),
-        ("starting", True, STARTING_S, "passed"),
+        ("lost", WAIT_S, "failed"),
+        ("doubtful", WAIT_S, "passed"),
+        ("starting", STARTING_S, "passed"),
     ],
 )
-def test_a_lasting_shortfall_fails_or_warns(kind: str, is_required: bool, limit_s: float, state: str) -> None:
-    shortfalls, required = {STAGE: Shortfall(kind, "is silent")}, {STAGE} if is_required else set()
-    assert result_of(shortfalls, required, limit_s - 1).state == "pending"
-    assert result_of(shortfalls, required, limit_s) == SourceCheck(state, f"{STAGE} is silent")
-    assert result_of({}, required, 0) == SourceCheck("passed")
+def test_a_lasting_shortfall_fails_or_warns(kind: str, limit_s: float, state: str) -> None:
+    shortfalls = {STAGE: Shortfall(kind, "is silent")}
+    assert result_of(shortfalls, limit_s - 1).state == "pending"
+    assert result_of(shortfalls, limit_s) == SourceCheck(state, f"{STAGE} is silent")
+    assert result_of({}, 0) == SourceCheck("passed")
 
 
 @pytest.mark.parametrize(
-    ("kind", "is_required", "only_warns"),
+    ("kind", "only_warns"),
     [
-        ("lost", False, True),
-        ("starting", False, True),
-        ("doubtful", True, True),
-        ("lost", True, False),
-        ("starting", True, False),
+        ("doubtful", True),
+        ("lost", False),
+        ("starting", False),
     ],
 )
-def test_a_wait_that_cannot_fail_has_its_warning_ready(kind: str, is_required: bool, only_warns: bool) -> None:
-    shortfalls = {"shop/a": Shortfall("lost", "is dead"), "shop/b": Shortfall(kind, "is silent")}
-    check = result_of(shortfalls, {"shop/b"} if is_required else set(), 1)
+def test_a_wait_that_cannot_fail_has_its_warning_ready(kind: str, only_warns: bool) -> None:
+    shortfalls = {"shop/a": Shortfall("doubtful", "is dead"), "shop/b": Shortfall(kind, "is silent")}
+    check = result_of(shortfalls, 1)
     assert (check.state, check.warning) == ("pending", "shop/a is dead; shop/b is silent" if only_warns else "")
 
 

@@ -495,7 +495,7 @@ def check_overdue(stage: StageDevices) -> None:
             peers.setdefault(record.shape, set()).add(round(interval_s, 0))
     assert {shape: intervals for shape, intervals in stage.peer_intervals().items() if intervals} == peers
     settings, now_s = stage.settings, stage.header.sent_s
-    is_watched = settings.interval_s > 0 or (settings.alerts_by_learned_interval and not stage.status.is_exhaustive)
+    is_watched = settings.interval_s > 0 or not stage.status.is_exhaustive
     keys = stage.collected_keys() - stage.status.faults.keys() if is_watched else set()
     overdue = {key for key in keys if stage.is_overdue(key, now_s) and not stage.silence_rules(key)}
     heard_s = next((record.stored_s for record in reversed(stage.latest)), 0.0)

@@ -17,7 +17,7 @@ WITH_SECRET = 'to: "postgresql://w:${secret:db}@127.0.0.1/x?table=t"'
 
 
 def stage(folder: Path, keys: str, topic: str = "", home: str | None = None) -> UnitSpec:
-    text = f"version: 1\nplatform: p\ntopics: {{a: {{{topic}}}}}\nstages:\n  s: {{from: a, {keys}}}\n"
+    text = f"version: 2\nplatform: p\ntopics: {{a: {{{topic}}}}}\nstages:\n  s: {{from: a, {keys}}}\n"
     (folder / "platform.yaml").write_text(text)
     return load(str(folder), checks=Checks(home=home)).spec.units["main/s"]
 

@@ -18,7 +18,7 @@ QUERY = "to: b, sql: select n from records"
 
 
 def platform(folder: Path, keys: str, more: str = "") -> PlatformSpec:
-    text = f"version: 1\nplatform: p\ntopics: {{a: {{}}}}\nstages:\n  s: {{from: a, {keys}}}\n  {more}\n"
+    text = f"version: 2\nplatform: p\ntopics: {{a: {{}}}}\nstages:\n  s: {{from: a, {keys}}}\n  {more}\n"
     (folder / "platform.yaml").write_text(text)
     return load(str(folder), checks=Checks()).spec
 

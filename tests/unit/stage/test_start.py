@@ -16,7 +16,7 @@ from headworks.stage.assemble import deliveries_of
 def test_a_stage_is_ready_once_it_reports_readiness(tmp_path: Path) -> None:
     """A fixed delay would not do: on a busy machine, detecting a missing plugin takes over a second."""
     stages = "{copy: {from: a, to: b}, other: {from: a, to: c, ready: spawned}}"
-    (tmp_path / "platform.yaml").write_text(f"version: 1\nplatform: p\ntopics: {{a: {{}}}}\nstages: {stages}\n")
+    (tmp_path / "platform.yaml").write_text(f"version: 2\nplatform: p\ntopics: {{a: {{}}}}\nstages: {stages}\n")
     units = load(str(tmp_path), checks=Checks.here(str(tmp_path))).spec.units
     assert {name: unit_spec.ready.kind for name, unit_spec in units.items()} == {
         "main/copy": "notify",

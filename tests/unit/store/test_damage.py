@@ -7,9 +7,9 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from headworks.model.home_format import FORMAT
+from headworks.migrations.store_tables import migrate_tables
 from headworks.store import Entry, Event, Store, open_store
-from headworks.store.errors import Compacted
+from headworks.store.errors import Compacted, OldTables
 from headworks.store.sqlite.damaged_rows import damaged_history
 from headworks.store.sqlite.tables import connect
 from support.store import FORMAT_1, asynchronous, history, quick_folder, told
@@ -136,6 +136,10 @@ async def test_a_corrupt_change_counts_as_compacted(tmp_path: Path) -> None:
 async def test_a_format_1_store_opens_intact_and_gains_checksums(tmp_path: Path) -> None:
     with closing(sqlite3.connect(tmp_path / "store.sqlite")) as db:
         db.executescript(FORMAT_1_BREAD)
+    with pytest.raises(OldTables):
+        await open_store(tmp_path)
+    for _ in range(2):
+        migrate_tables(tmp_path / "store.sqlite")
     opened = Opened()
     store = await opened.open(tmp_path)
     bread = Entry(NAMES[1], b"{}", 1, 1, 1)
@@ -152,25 +156,6 @@ async def test_a_format_1_store_opens_intact_and_gains_checksums(tmp_path: Path)
 
 
 @asynchronous
-async def test_a_store_keeps_format_1_while_a_rollback_is_possible(tmp_path: Path) -> None:
-    file = tmp_path / "store.sqlite"
-    with closing(sqlite3.connect(file)) as db:
-        db.executescript(FORMAT_1_BREAD)
-        before = db.execute("SELECT sql FROM sqlite_master").fetchall()
-    store = await open_store(tmp_path, keep_format=True)
-    assert store.limits.format == 1
-    await store.put(NAMES[0], VALUE)
-    assert len(await history(store)) == 2
-    await store.close()
-    with closing(sqlite3.connect(file)) as db:
-        assert db.execute("SELECT sql FROM sqlite_master").fetchall() == before
-        assert db.execute("SELECT format, rev FROM meta").fetchone() == (1, 2)
-    store = await open_store(tmp_path)
-    assert store.limits.format == FORMAT and len((await store.list("/")).entries) == 2
-    await store.close()
-
-
-@asynchronous
 async def test_corruption_that_predates_checksums_is_handled(tmp_path: Path) -> None:
     """SQLite cannot decode the entry."""
     file = tmp_path / "store.sqlite"
@@ -181,6 +166,7 @@ async def test_corruption_that_predates_checksums_is_handled(tmp_path: Path) -> 
     data = bytearray(file.read_bytes())
     data[data.rindex(b"/user/bread{}") - 3] = 33  # a column is longer than the row
     file.write_bytes(data)
+    migrate_tables(file)
     opened = Opened()
     store = await opened.open(tmp_path)
     bread = Entry(NAMES[1], b"{}", 1, 1, 1)

@@ -15,7 +15,7 @@ from headworks.streams.certificate import valid_until
 from support.ports import own_folder
 
 PLATFORM = """
-version: 1
+version: 2
 platform: p
 broker:
   listen: 127.0.0.1:9093

@@ -61,12 +61,12 @@ def test_state_entries_of_any_size_can_be_stored(tmp_path: Path, engine: str) ->
     async def test() -> None:
         store = Store(Memory()) if engine == "memory" else await open_store(tmp_path / "store")
         history = History(tmp_path / "history")
-        state_store, turn = StateStore(store, history), _turn()
+        state_store, turn = StateStore(store, history, Path()), _turn()
         state = turn.state
         await state_store.commit(turn)
 
         other = History(tmp_path / "other")  # as a new process that has published nothing
-        again = StateStore(store, other)
+        again = StateStore(store, other, Path())
         read = await again.load()
         assert (read.spec, read.instances, read.trigger_states) == (state.spec, state.instances, state.trigger_states)
         assert read.requests == state.requests
@@ -80,7 +80,7 @@ def test_state_entries_of_any_size_can_be_stored(tmp_path: Path, engine: str) ->
         await again.commit(turn._replace(state=read, events=[]))
         left = [entry.key for prefix in ("/platform", "/app", OUTBOX) for entry in (await store.list(prefix)).entries]
         assert left == [PLATFORM_KEY, trigger_state_key(UNIT)]
-        assert (await StateStore(store, history).load()).requests == {"r-1": small}
+        assert (await StateStore(store, history, Path()).load()).requests == {"r-1": small}
         work.cancel()
         await asyncio.wait([work])
         await store.close()
@@ -92,7 +92,7 @@ def test_a_large_open_request_is_not_rewritten_or_republished_in_full(tmp_path: 
     async def test() -> None:
         store = await open_store(tmp_path / "store")
         history = History(tmp_path / "history")
-        state_store = StateStore(store, history)
+        state_store = StateStore(store, history, Path())
         await state_store.commit(turn := _turn())
         before = (await store.status()).token
         for ended in range(1, 6):
@@ -104,7 +104,7 @@ def test_a_large_open_request_is_not_rewritten_or_republished_in_full(tmp_path: 
             if batch.rev == before.rev + 5:
                 break
         assert 0 < changed < 5 * 100_000, "one chunk each time"
-        assert (await StateStore(store, history).load()).requests["r-1"].ended == 5
+        assert (await StateStore(store, history, Path()).load()).requests["r-1"].ended == 5
         await store.close()
 
     _run(test)
@@ -113,10 +113,10 @@ def test_a_large_open_request_is_not_rewritten_or_republished_in_full(tmp_path: 
 def test_a_missing_chunk_is_reported_with_its_entry(tmp_path: Path) -> None:
     async def test() -> None:
         store, history = Store(Memory()), History(tmp_path)
-        await StateStore(store, history).commit(_turn())
+        await StateStore(store, history, Path()).commit(_turn())
         assert await store.delete("/platform/chunks/app/main/armed/load/0002")
         with pytest.raises(Corrupt, match="/app/main/armed/load"):
-            await StateStore(store, history).load()
+            await StateStore(store, history, Path()).load()
 
     _run(test)
 
@@ -126,14 +126,14 @@ def test_a_corrupt_large_entry_is_repaired_without_affecting_others(tmp_path: Pa
         folder = tmp_path / "runtime" / "data"
         store, history = await open_store(folder), History(tmp_path / "history")
         turn = _turn()
-        await StateStore(store, history).commit(turn)
+        await StateStore(store, history, Path()).commit(turn)
         await store.close()
         with closing(sqlite3.connect(folder / "store.sqlite")) as db, db:
             db.execute("UPDATE entry SET value = x'00' WHERE key = '/platform/chunks/app/main/armed/load/0002'")
             db.execute("UPDATE entry SET value = x'00' WHERE key = ?", (instance_key(UNIT),))
 
         store = await open_store(folder)
-        read = await store_repair.load(StateStore(store, history), store, tmp_path)
+        read = await store_repair.load(StateStore(store, history, Path()), store, tmp_path)
         assert (read.trigger_states, read.requests, read.spec) == (
             turn.state.trigger_states,
             turn.state.requests,

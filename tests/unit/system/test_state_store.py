@@ -60,7 +60,7 @@ def test_committed_but_unpublished_events_are_published_once_after_a_crash(tmp_p
     async def test() -> None:
         store = Store(Memory())
         history = History(tmp_path)
-        state_store = StateStore(store, history)
+        state_store = StateStore(store, history, Path())
         for number in range(3):
             await state_store.commit(_turn(number))
         state_store.publish()
@@ -69,7 +69,7 @@ def test_committed_but_unpublished_events_are_published_once_after_a_crash(tmp_p
         await _close(history, work)
 
         dead = History(tmp_path)  # commits two more turns, and crashes before publishing them
-        state_store = StateStore(store, dead)
+        state_store = StateStore(store, dead, Path())
         await state_store.load()
         await state_store.commit(_turn(3))
         await state_store.commit(_turn(4))
@@ -77,7 +77,7 @@ def test_committed_but_unpublished_events_are_published_once_after_a_crash(tmp_p
             journal.close()
 
         history = History(tmp_path)
-        state = await StateStore(store, history).load()
+        state = await StateStore(store, history, Path()).load()
         assert len(state.instances) == 5
         work = start_task(history.run())
         texts = await wait_for_async(lambda: _latest(history, 10), "the rest to be published")
@@ -91,7 +91,7 @@ def test_committed_but_unpublished_events_are_published_once_after_a_crash(tmp_p
 def test_a_request_reported_as_done_is_in_the_history(tmp_path: Path) -> None:
     async def test() -> None:
         history = History(tmp_path)
-        state_store = StateStore(Store(Memory()), history)
+        state_store = StateStore(Store(Memory()), history, Path())
         work = start_task(history.run())
         for number in range(50):
             await state_store.commit(_turn(number, 1))
@@ -112,7 +112,7 @@ def test_the_outbox_is_emptied_and_requests_have_a_journal(tmp_path: Path) -> No
     async def test() -> None:
         store = Store(Memory())
         history = History(tmp_path)
-        state_store = StateStore(store, history)
+        state_store = StateStore(store, history, Path())
         request = Request("r-1", "stop", ("main/a",), "uid 0", 5.0)
         events = [HistoryEvent("Requested", "r-1", 5.0, "stop")]
         await state_store.commit(Turn(State(requests={"r-1": request}), {request_key("r-1")}, events, []))
@@ -149,7 +149,7 @@ def test_the_loop_waits_on_a_full_disk_and_reports_it(tmp_path: Path) -> None:
     async def test() -> None:
         full = _Full(Store(Memory()), 2)
         history = History(tmp_path)
-        state_store = StateStore(full, history)  # type: ignore[arg-type]
+        state_store = StateStore(full, history, Path())  # type: ignore[arg-type]
         reported: list[str] = []
         state_store.on_trouble = reported.append
         await state_store.commit(_turn(1))

@@ -5,29 +5,19 @@ from contextlib import AsyncExitStack, closing
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
-from headworks.core.turn import step
 from headworks.errors import Conflict
 from headworks.home import Layout
 from headworks.host import launcher
 from headworks.host.boot_process import install_boot
 from headworks.host.platform_versions import Version, Versions, changed, create, needed, prove, switch
-from headworks.model.events import ConfigApplied, Requested
-from headworks.model.home_format import FORMAT, FORMATS
-from headworks.model.recipes.provisions import Binding, Client
-from headworks.model.releases.releases import Upgrade
-from headworks.model.specs import PlatformSpec, Probe, UnitSpec
-from headworks.model.state import Request
-from headworks.model.supervision.resource_limits import ResourceLimits
-from headworks.store.sqlite.backup import format_of
+from headworks.model.events import ConfigApplied
+from headworks.model.home_format import FORMAT
+from headworks.model.specs import PlatformSpec
 from headworks.streams.log.recovery.redo_replay import suspend
 from headworks.system.api.supervision.requests import committed
 from headworks.system.assemble import assemble
 from support.store import FORMAT_1, asynchronous
-
-SMOKE = UnitSpec("main", "a", "service", ("a",), "/", upgrade=Upgrade(smoke=(Probe("log", "x"),)))
-LIMITED = UnitSpec("main", "a", "service", ("a",), "/", resources=ResourceLimits(pids=5))
 
 
 def home_of_format_1(home: Path, state: str) -> None:
@@ -46,16 +36,9 @@ async def test_a_trial_version_keeps_the_home_format(tmp_path: Path) -> None:
         home_of_format_1(tmp_path, "trial")
         async with AsyncExitStack() as parts:
             context = await assemble(tmp_path, parts)
-            assert context.version.on_trial and context.store.limits.format == 1
-            assert (tmp_path / Layout.BROKER_REDO_OFF).exists()
-            event = ConfigApplied(PlatformSpec("p", {"main/a": SMOKE}))
-            with pytest.raises(Conflict, match="Probe"):
-                await committed(context, event, lambda _: True)
-            with pytest.raises(Conflict, match="the settings of main/a"):
-                await committed(context, ConfigApplied(PlatformSpec("p", {"main/a": LIMITED})), lambda _: True)
-            many = Request("r", "stop", tuple(f"main/unit-{number}" for number in range(20_000)), "pat", 0.0)
-            with pytest.raises(Conflict, match="more than 256 KiB"):
-                await committed(context, Requested(many), lambda _: True)
+            assert context.version.on_trial and context.store.limits.format < FORMAT
+            with pytest.raises(Conflict, match="may still roll back"):
+                await committed(context, ConfigApplied(PlatformSpec("p", {})), lambda _: True)
 
 
 @asynchronous
@@ -75,17 +58,6 @@ async def test_a_confirmed_version_upgrades_the_home_format(tmp_path: Path) -> N
                 record["versions"][0]["number"] = record["current"] = 1
             context.version.hand_over()
             assert (tmp_path / Layout.BROKER_REDO_OFF).exists()
-
-
-@asynchronous
-async def test_the_format_is_extended_only_while_a_unit_needs_it(tmp_path: Path) -> None:
-    reader = replace(SMOKE, bindings=(Binding(Client("main/db", "main/a", "main", read_only=True)),))
-    for unit, expected in ((SMOKE, FORMAT), (reader, FORMATS["0.3.0"]), (LIMITED, FORMATS["0.2.0"]), (SMOKE, FORMAT)):
-        async with AsyncExitStack() as parts:
-            context = await assemble(tmp_path, parts)
-            event = ConfigApplied(PlatformSpec("p", {"main/a": unit}))
-            await context.state_store.commit(step(context.controller.state, [event], context.clock.now()))
-        assert format_of(tmp_path / Layout.STORE_FILE) == expected
 
 
 def test_a_concurrent_upgrade_is_refused(tmp_path: Path) -> None:

@@ -28,7 +28,7 @@ from headworks.host import replaced_files
 from headworks.operations.applied_files import note_files
 from support.workbooks import sheet_xml, workbook
 
-HEAD = "version: 1\nplatform: test\n"
+HEAD = "version: 2\nplatform: test\n"
 EXAMPLES = Path(__file__).parents[4] / "examples"
 
 

@@ -21,7 +21,7 @@ MANY_NODES = "name,node\n" + "".join(f"tag{n},ns=2;s=Line{n // 100}.Tag{n}\n" fo
 
 def stage_of(directory: Path, settings: str, content: str = "", encoding: str = "utf-8") -> Any:
     (directory / "list.csv").write_bytes(content.encode(encoding))
-    text = f"version: 1\nplatform: plant\nstages:\n  poll: {{{settings}, to: readings}}\n"
+    text = f"version: 2\nplatform: plant\nstages:\n  poll: {{{settings}, to: readings}}\n"
     return loaded_from(directory, text).spec.units["main/poll"].stage
 
 
@@ -59,7 +59,7 @@ def test_a_register_map_is_parsed(tmp_path: Path) -> None:
     [(HOSTS, "hosts", "host", "plc"), (NODES, "tags", "node", "i="), (REGISTERS, "tags", "table,address", "coil,")],
 )
 def test_a_plan_names_the_edited_rows(tmp_path: Path, settings: str, key: str, header: str, cell: str) -> None:
-    specs, text = [], f"version: 1\nplatform: plant\nstages:\n  poll: {{{settings}, to: readings}}\n"
+    specs, text = [], f"version: 2\nplatform: plant\nstages:\n  poll: {{{settings}, to: readings}}\n"
     for rows in ({"a": 1, "b": 2, "c": 3}, {"b": 2, "c": 4, "d": 5}):
         (tmp_path / "list.csv").write_text(f"name,{header}\n" + "".join(f"{n},{cell}{v}\n" for n, v in rows.items()))
         specs.append(loaded_from(tmp_path, text).spec)
@@ -122,7 +122,7 @@ def test_invalid_device_lists_are_rejected(tmp_path: Path, settings: str, conten
 )
 def test_five_similar_stages_get_the_advice_to_use_a_list(tmp_path: Path, last_stage: str, is_suggested: bool) -> None:
     stages = [f'  {name}: {{from: "modbus://{name}", fields: {{level: coil 0}}, to: readings}}\n' for name in "abcd"]
-    loaded = loaded_from(tmp_path, f"version: 1\nplatform: plant\nstages:\n{''.join(stages)}  e: {{{last_stage}}}\n")
+    loaded = loaded_from(tmp_path, f"version: 2\nplatform: plant\nstages:\n{''.join(stages)}  e: {{{last_stage}}}\n")
     messages = [warning.message for warning in loaded.warnings]
     assert messages == ["5 stages read the same fields from different devices, such as `b`"] * is_suggested
 
@@ -130,5 +130,5 @@ def test_five_similar_stages_get_the_advice_to_use_a_list(tmp_path: Path, last_s
 def test_the_advice_to_use_a_list_keeps_the_options(tmp_path: Path) -> None:
     stage = '  X: {from: "modbus://X?every=5s", fields: {level: coil 0}, to: readings}\n'
     stages = "".join(stage.replace("X", name) for name in "abcde")
-    (warning,) = loaded_from(tmp_path, f"version: 1\nplatform: plant\nstages:\n{stages}").warnings
+    (warning,) = loaded_from(tmp_path, f"version: 2\nplatform: plant\nstages:\n{stages}").warnings
     assert warning.hint.endswith("; keep `every=` in its address")

@@ -81,7 +81,7 @@ def test_earlier_violations_are_added_to_an_alarm_that_still_holds():
     current = station.violate(300)
     (late,) = station.check_in(600, current)
     assert "00:01:00 to 00:01:30" in late.text and "00:02:00 to 00:02:30" in late.text
-    assert late.period is None and late.occurrence == Occurrence(300, 300, rearms=True)
+    assert late.period is None and late.occurrence == Occurrence(300, 300)
     station.violate(300, 610)
     assert not station.check_in(600 + HOLD_S)
 

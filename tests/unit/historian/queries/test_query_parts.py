@@ -151,10 +151,10 @@ def chunks_of(groups: list[list[Record]]) -> list[Chunk]:
     return chunks
 
 
-def converted(home: Path, chunks: list[Chunk], used: set[str] | None, edition: int) -> conversion.TopicConversion:
+def converted(home: Path, chunks: list[Chunk], used: set[str] | None) -> conversion.TopicConversion:
     with closing(QueryCache(home)) as cache:
         topic = conversion.TopicConversion("t", READER, Path(tempfile.mkdtemp(dir=home)), cache, used)
-        topic.continue_from(pa.schema([]), edition)
+        topic.continue_from(pa.schema([]))
         for chunk in chunks:
             topic.add_chunk(chunk, ALL_TIME)
     return topic
@@ -179,19 +179,19 @@ def visible(topic: conversion.TopicConversion, names: set[str]) -> list[Any]:
 @pytest.mark.parametrize("seed", range(4))
 def test_omitting_columns_changes_no_other_column(home: Path, seed: int) -> None:
     """The queries share the cache. The reference has none, because its home lacks the runtime directory."""
-    random, edition = Random(seed), 1 + seed % 2
+    random = Random(seed)
     types = b'{"celsius":"float64","Time":"timestamptz"}' if seed % 3 == 0 else None
     chunks = chunks_of([[generated_record(random, types) for _ in range(8)] for _ in range(25)])
     (home / "reference").mkdir()
-    complete = converted(home / "reference", chunks, None, edition)
+    complete = converted(home / "reference", chunks, None)
     columns = sorted({"headers", *map(str.casefold, complete.columns)})
     selections = [{"celsius", "dirty", "value_time"}, {"dirty"}, *({*random.sample(columns, 2)} for _ in range(2))]
     for number, used in enumerate(selections):
-        topic = converted(home if number % 3 != 2 else home / "reference", chunks, used, edition)
+        topic = converted(home if number % 3 != 2 else home / "reference", chunks, used)
         assert visible(topic, used) == visible(complete, used)
         assert topic.omitted.isdisjoint(used)
         assert number or "site" in topic.omitted
-    assert visible(converted(home, chunks, None, edition), {*columns}) == visible(complete, {*columns})
+    assert visible(converted(home, chunks, None), {*columns}) == visible(complete, {*columns})
 
 
 @pytest.mark.parametrize("text", ODD_VALUES)

@@ -26,7 +26,7 @@ def write(
         for key, value, *node in readings
     ]
     path = directory / f"a-{number:09}.parquet"
-    pq.write_table(Columns(pa.schema([]), edition=2).table(records), path, row_group_size=group_rows)
+    pq.write_table(Columns(pa.schema([])).table(records), path, row_group_size=group_rows)
     return path
 
 

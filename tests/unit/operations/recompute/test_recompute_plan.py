@@ -70,7 +70,7 @@ def test_a_range_is_rounded_to_a_boundary_of_all_windows():
     ],
 )
 def test_raw_needs_a_live_source_and_its_own_topic(tmp_path, source, raw, message):
-    text = "version: 1\nplatform: test\ntopics: {kept: {}, out: {}, latest: {compact: true}}\n"
+    text = "version: 2\nplatform: test\ntopics: {kept: {}, out: {}, latest: {compact: true}}\n"
     with pytest.raises(Error) as raised:
         loaded_from(tmp_path, f"{text}stages: {{read: {{from: '{source}', to: out, raw: {raw}}}}}\n")
     assert message in str(raised.value.to_dict())

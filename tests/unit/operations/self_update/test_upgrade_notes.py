@@ -4,18 +4,18 @@ import subprocess
 from pathlib import Path
 
 import pytest
-
-from headworks import __version__
 from headworks.config.behaviour.table import CHANGES
 from headworks.model.compatibility import version_key
-from headworks.model.specs import PlatformSpec
 from headworks.operations.self_update.older_command import _write_to_stderr
+
+from headworks import __version__
+from headworks.model.specs import PlatformSpec
 from headworks.operations.self_update.upgrade_notes import notes_for
 from support.config import loaded_from
 from support.platform_versions import ROOT
 
 PLATFORM = """
-version: 1
+version: 2
 platform: plant
 topics: {raw: {}, fixed: {retention: 7d}}
 volumes: {frames: {expire: 1d}}
@@ -90,7 +90,7 @@ def test_a_better_default_is_offered_only_to_units_that_lack_it(tmp_path: Path) 
     text = PLATFORM.replace("2 * v", "v / 2").replace(", fields: {time: time}", "")
     (note,) = [line for line in notes_for(loaded_from(tmp_path, text).spec, "0.4.0") if "remainder" in line]
     assert note.startswith("  local: unchanged, but with `version: 2`, `/` keeps the remainder")
-    raised = loaded_from(tmp_path, text.replace("version: 1", "version: 2")).spec
+    raised = loaded_from(tmp_path, text.replace("version: 2", "version: 2")).spec
     assert notes_for(raised, "0.4.0") == notes_for(raised, "0.5.0")
 
 

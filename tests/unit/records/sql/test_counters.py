@@ -6,8 +6,6 @@ import random
 import msgspec
 import pytest
 
-from headworks.config.required_format import required_format
-from headworks.model.home_format import FORMATS
 from headworks.model.stage.specs import StageSpec, StateSpec
 from headworks.records.sql.advice import split_advice
 from headworks.records.sql.statements import stage_query_problem
@@ -15,7 +13,6 @@ from headworks.stage.assemble import transform_of
 from headworks.stage.transforms import late_keys
 from headworks.stage.transforms.state_store import StateStore
 from headworks.streams.log.record_batch import Record
-from support.config import loaded_from
 
 START_S = 1_700_000_000
 DIFFERENCE = "select kwh - previous.kwh as used from records where used is not null"
@@ -150,12 +147,6 @@ def test_stored_counters_keep_their_released_layout():
     store.put(b"m", msgspec.msgpack.encode(released))
     assert used(feed(stage(query("kwh, 'resets'"), store), (1, 3))) == [3]
     assert len(msgspec.msgpack.decode(store.entries[b"m"])[4]["kwh"]) == 5
-
-
-@pytest.mark.parametrize(("arguments", "version"), [("kwh, 1", "0.4.0"), ("kwh, 'resets'", "0.5.0")])
-def test_older_versions_refuse_a_counter_that_resets(tmp_path, arguments, version):
-    text = f'platform: p\ntopics: {{a: {{}}}}\nstages: {{s: {{from: a, to: b, sql: "{query(arguments)}"}}}}'
-    assert required_format([loaded_from(tmp_path, text).spec])[0] == FORMATS[version]
 
 
 @pytest.mark.parametrize(

@@ -9,11 +9,9 @@ import pyarrow as pa
 import pytest
 
 from headworks.config import load, validate
-from headworks.config.required_format import required_format
 from headworks.history.files.parquet_columns import Columns
 from headworks.history.files.row_records import records_of
 from headworks.model.alarms.rules import RuleSpec
-from headworks.model.home_format import FORMATS
 from headworks.model.stage.specs import StageSpec
 from headworks.records.sql.latest import key_filter
 from headworks.records.sql.statements import stage_query_problem, state_references
@@ -224,14 +222,13 @@ def test_a_rule_compares_two_keys_and_keeps_its_alarm_while_one_is_stale(size):
 def test_configurations_that_would_give_wrong_results_are_refused(tmp_path: Path, text, error):
     text = text.replace("SQL", json.dumps(OUTFLOW)).replace("WHEN", json.dumps("latest('k', 'f', '1s') > 1"))
     (tmp_path / "platform.yaml").write_text(
-        f"version: 1\nplatform: p\ntopics: {{a: {{}}, two: {{partitions: 2}}}}\n{text}"
+        f"version: 2\nplatform: p\ntopics: {{a: {{}}, two: {{partitions: 2}}}}\n{text}"
     )
     messages = "; ".join(problem.message for problem in validate(tmp_path))
     assert error in messages and bool(error) == bool(messages)
     if not error:
         spec = load(tmp_path).spec
         assert [unit.stage.late_s for unit in spec.units.values()] == [60]
-        assert required_format([spec])[0] == FORMATS["0.5.0"]
 
 
 def test_a_table_or_field_named_latest_keeps_its_meaning_and_damaged_calls_are_reported():

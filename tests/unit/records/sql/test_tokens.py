@@ -7,7 +7,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from headworks.config.behaviour.affected import compares
 from headworks.records.sql.aggregates import Aggregates
 from headworks.records.sql.expressions import usage_of
 from headworks.records.sql.state import StateReferences
@@ -73,9 +72,7 @@ def test_normalizing_changes_nothing_within_quotes() -> None:
 @pytest.mark.parametrize("operator", ["=", "==", "!=", "<>", "<=", ">="])
 def test_every_form_of_equality_is_recognized(operator: str) -> None:
     sql = f'select * from records where state{operator}"on"'
-    assert compares(sql)
     assert "single quotes" in quoting_problem(sql)
-    assert not compares(f"select '{operator}' from records")
 
 
 @pytest.mark.parametrize(

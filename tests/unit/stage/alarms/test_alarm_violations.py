@@ -25,8 +25,8 @@ RANGE = "c > high or c < low"
 class Rule:
     """Records are a second apart."""
 
-    def __init__(self, edition=1, **settings):
-        self.rule, self.sent = AlertRule(RuleSpec("r", **settings), "readings", edition=edition), 0
+    def __init__(self, **settings):
+        self.rule, self.sent = AlertRule(RuleSpec("r", **settings), "readings"), 0
 
     def send(self, *values, key="p"):
         records = [

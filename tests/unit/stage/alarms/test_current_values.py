@@ -212,7 +212,7 @@ def test_a_new_rule_prefers_a_live_value_to_a_later_retained_message() -> None:
 
 @pytest.mark.parametrize("settings", [{}, {"message": "{key} is high"}])
 def test_an_alarm_from_an_unconfirmed_value_is_marked(settings: Any) -> None:
-    rule, high = AlertRule(RuleSpec("rule", when="level > 3", **settings), TOPIC, edition=2), {"level": 4}
+    rule, high = AlertRule(RuleSpec("rule", when="level > 3", **settings), TOPIC), {"level": 4}
     rule.begin_backlog(RuleStart(unconfirmed=frozenset("ab")))
     transitions = rule.apply(TOPIC, 0, [record("a", high), record("live", high)]).records
     records = [record("b", high), record("c", high, headers=(RETAINED,)), record("good", high)]

@@ -40,7 +40,7 @@ def test_a_node_is_selected_by_its_name(tmp_path: Path) -> None:
     other = node(tmp_path, "shop", "first", "shop")
     with pytest.raises(Refused, match="several platforms have a node with this name"):
         find_home(env={**env, "HEADWORKS_NODE": "first"}, folder=tmp_path)
-    (tmp_path / "platform.yaml").write_text("version: 1\nplatform: shop\n")
+    (tmp_path / "platform.yaml").write_text("version: 2\nplatform: shop\n")
     assert find_home(env={**env, "HEADWORKS_NODE": "first"}, folder=tmp_path) == other
 
 

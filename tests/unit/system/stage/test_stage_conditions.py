@@ -31,7 +31,7 @@ BLOCKED, BEHIND = {"problem": "connection refused"}, {"waiting": 5}
 )
 def test_only_an_abnormal_delay_raises_a_condition(tmp_path, max_delay, report, age_s, observed_s, expected) -> None:
     setting = f", max_delay: {max_delay}" if max_delay else ""
-    text = f"version: 1\nplatform: test\ntopics: {{a: {{}}, b: {{}}}}\nstages: {{up: {{from: a, to: b{setting}}}}}"
+    text = f"version: 2\nplatform: test\ntopics: {{a: {{}}, b: {{}}}}\nstages: {{up: {{from: a, to: b{setting}}}}}"
     state, source = State(spec=loaded_from(tmp_path, text).spec), StageConditions()
     targets = {"main/up": [TargetState("b", since=WALL - age_s if age_s else 0.0, **report)]}
     source.examine(state, targets, Now(0.0, WALL - observed_s))
@@ -40,7 +40,7 @@ def test_only_an_abnormal_delay_raises_a_condition(tmp_path, max_delay, report, 
 
 @pytest.mark.parametrize(("age_s", "is_late"), [(29, False), (31, True)])
 def test_a_rule_is_late_after_half_a_minute(tmp_path, age_s, is_late) -> None:
-    spec = loaded_from(tmp_path, "version: 1\nplatform: test\ntopics: {a: {}}\nstages: {hot: {from: a, to: b}}").spec
+    spec = loaded_from(tmp_path, "version: 2\nplatform: test\ntopics: {a: {}}\nstages: {hot: {from: a, to: b}}").spec
     unit = spec.units["main/hot"]
     unit = replace(unit, stage=replace(unit.stage, rule=RuleSpec("hot", "celsius > 90")))
     state, source = State(spec=replace(spec, units={"main/hot": unit})), StageConditions()

@@ -10,7 +10,7 @@ from headworks.system.runs.hooks.stage_worker import QUERY_POOLS_MAX, worker_poo
 
 def pools_of(directory, stages):
     head = (
-        "version: 1\nplatform: test\ntopics: {raw: {}}\nalerts: {rules: {hot: {topic: raw, when: c > 90}}}\nstages:\n"
+        "version: 2\nplatform: test\ntopics: {raw: {}}\nalerts: {rules: {hot: {topic: raw, when: c > 90}}}\nstages:\n"
     )
     (directory / "platform.yaml").write_text(head + stages)
     spec = load(directory, checks=Checks()).spec
