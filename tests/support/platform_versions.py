@@ -4,7 +4,6 @@ Dependencies come from the test environment, so nothing is downloaded. The earli
 dependencies, because an upgrade reuses the installed packages and would have to download any others.
 """
 
-import os
 import re
 import shutil
 import site
@@ -14,7 +13,7 @@ import zipfile
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-EARLIER = "423e72b"  # the first released commit
+EARLIER = "9fc39e59"  # 0.6.0, the release from which a running platform updates
 SOURCES = ("src", "examples", "schemas", "pyproject.toml", "constraints.txt", "README.md", "LICENSE")
 MAIN = "headworks/system/__main__.py"
 _DEPENDENCIES = re.compile(r"^dependencies = \[\n.*?^\]\n", re.DOTALL | re.MULTILINE)
@@ -36,17 +35,7 @@ def earlier(folder: Path, commit: str = EARLIER) -> bool:
     assert needed is not None
     old.write_text(_DEPENDENCIES.sub(lambda _: needed[0], old.read_text(), count=1))
     _pass_timeout_by_keyword(folder)
-    if commit == EARLIER and not hasattr(os, "pidfd_open"):
-        _add_rare_functions(folder)
     return True
-
-
-def _add_rare_functions(folder: Path) -> None:
-    shutil.copy(ROOT / "src/hwboot/linux.py", folder / "src/hwboot/current_linux.py")
-    shutil.copy(Path(__file__).with_name("rare_functions.py"), folder / "src/hwboot")
-    for package in ("hwboot", "headworks"):
-        with (folder / "src" / package / "__init__.py").open("a") as file:
-            file.write("\nimport hwboot.rare_functions\n")
 
 
 def _pass_timeout_by_keyword(folder: Path) -> None:

@@ -11,8 +11,6 @@ from headworks.operations.self_update.update_path import PREVIOUS_RELEASE
 from support import platform_versions
 from support.cli import Site, site
 
-PREVIOUS = "9fc39e59"  # the release from which a running platform updates
-
 
 def checkout(commit: str, directory: Path) -> Path:
     """Write the files of a commit to a new directory. Skips the test if the clone lacks it."""
@@ -22,7 +20,9 @@ def checkout(commit: str, directory: Path) -> Path:
 
 
 @contextmanager
-def released_site(directory: Path, version: str = PREVIOUS_RELEASE, commit: str = PREVIOUS) -> Iterator[Site]:
+def released_site(
+    directory: Path, version: str = PREVIOUS_RELEASE, commit: str = platform_versions.EARLIER
+) -> Iterator[Site]:
     """Install the release in a new directory, with the dependencies of the test environment."""
     wheel = platform_versions.build(checkout(commit, directory / "source"), version, directory)
     python = platform_versions.install(wheel, directory / "environment")

@@ -107,8 +107,8 @@ class Upgraded:
         self.here, self.wheels = here, wheels
         self.is_real = versions.earlier(wheels / "earlier")
         versions.present(wheels / "present")
-        first = versions.build(wheels / "earlier", "0.0.9", wheels)
-        self.new = versions.build(wheels / "present", "0.1.9", wheels)
+        first = versions.build(wheels / "earlier", "0.6.0", wheels)
+        self.new = versions.build(wheels / "present", "0.6.9", wheels)
         self.old = versions.install(first, wheels / "old")
         # Without a network, and without compiling what is started a few times only.
         self.pip = {
@@ -119,18 +119,18 @@ class Upgraded:
 
     def old_hw(self, *words: str) -> Done:
         """The command of the earlier version."""
-        argv = [str(self.old), "-c", "from headworks.tools.cli.main import run; run()", *words]
+        argv = [str(self.old), "-c", "from headworks.cli.main import run; run()", *words]
         done = subprocess.run(
             argv, env=self.here.environment(), cwd=self.here.folder, capture_output=True, text=True, check=False
         )
         return Done(done.returncode, done.stdout, done.stderr)
 
     def upgrade(self, *words: str | Path) -> Done:
-        return self.here.hw("upgrade", *map(str, words), env=self.pip)
+        return self.here.hw("self-update", *map(str, words), env=self.pip)
 
     def use_new(self) -> None:
         """Ensure that the new version is active, even if a test runs alone."""
-        if self.here.hw("versions", "--json").good().json["headworks"] != "0.1.9":
+        if self.here.hw("versions", "--json").good().json["headworks"] != "0.6.9":
             self.upgrade(self.new, "--healthy-for", "0").good()
 
     def pids(self) -> dict[str, int]:
@@ -174,7 +174,7 @@ def platform(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Upgraded]:
 @pytest.mark.slow
 def test_a_version_that_does_not_start_is_never_used(platform: Upgraded) -> None:
     system = platform.boot()["system"]["pid"]
-    raises = versions.broken(platform.new, "0.3.0", 'raise ImportError("no module named tomorrow")')
+    raises = versions.broken(platform.new, "0.8.0", 'raise ImportError("no module named tomorrow")')
     done = platform.upgrade(raises)
     assert done.code == 1 and "no module named tomorrow" in done.err and "the platform was not changed" in done.err
     assert platform.boot()["system"]["pid"] == system
@@ -185,32 +185,32 @@ def test_a_version_that_crashes_after_starting_is_rolled_back(platform: Upgraded
     """The earlier version can read all that the new one has written meanwhile."""
     end = 'lambda: (print("out of ideas", flush=True), os._exit(3))'
     dies = f"import threading; threading.Timer(2, {end}).start()"
-    done = platform.upgrade(versions.broken(platform.new, "0.4.0", f"{versions.NOT_IN_REHEARSAL}{dies}"))
-    assert done.code == 6 and "Headworks 0.4.0 failed; rolled back to the previous version" in done.out
+    done = platform.upgrade(versions.broken(platform.new, "0.8.1", f"{versions.NOT_IN_REHEARSAL}{dies}"))
+    assert done.code == 6 and "Headworks 0.8.1 failed; rolled back to the previous version" in done.out
     assert "out of ideas" in done.err
     wait_for(lambda: platform.boot()["system"]["state"] == "up", "the earlier version")
     assert platform.old_hw("ps").good().out.count("ready") == 3
-    history = platform.here.hw("history", "headworks", "--json").good().json["releases"]
+    history = platform.here.hw("releases", "headworks", "--json").good().json["releases"]
     assert [(entry["name"], entry["state"], entry["reason"]) for entry in history] == [
-        ("0.0.9", "current", ""),
-        ("0.4.0", "rolled back", "out of ideas"),
+        ("0.6.0", "current", ""),
+        ("0.8.1", "rolled back", "out of ideas"),
     ]
-    assert platform.store_format() == (1 if platform.is_real else FORMAT)
+    assert platform.store_format() == (3 if platform.is_real else FORMAT)
 
 
 def test_a_good_version_passes_its_trial(platform: Upgraded) -> None:
     began = time.monotonic()
     done = platform.upgrade(platform.new, "--healthy-for", "2").good()
-    assert "Headworks: 0.0.9 → 0.1.9" in done.err
-    assert "Headworks 0.1.9 is running" in done.out and time.monotonic() - began > 2
+    assert "Headworks: 0.6.0 → 0.6.9" in done.err
+    assert "Headworks 0.6.9 is running" in done.out and time.monotonic() - began > 2
     answer = platform.here.hw("versions", "--json").good().json
-    assert (answer["headworks"], answer["others"], answer["note"]) == ("0.1.9", ["0.0.9"], "")
+    assert (answer["headworks"], answer["others"], answer["note"]) == ("0.6.9", ["0.6.0"], "")
     assert platform.store_format() == FORMAT
     events = wait_for(lambda: _events(platform, "UpgradeDone"), "the event")
-    assert events[0]["about"] == "headworks" and events[0]["data"]["release"] == "0.1.9"
+    assert events[0]["about"] == "headworks" and events[0]["data"]["release"] == "0.6.9"
     wait_for(lambda: not (platform.here.home / Layout.BROKER_REDO_OFF).exists(), "the redo log to be resumed")
-    assert 'headworks_version{version="0.1.9"} 1' in platform.here.hw("metrics").good().out
-    assert "Headworks 0.1.9; home" in platform.here.hw("status").good().out
+    assert 'headworks_version{version="0.6.9"} 1' in platform.here.hw("metrics").good().out
+    assert "Headworks 0.6.9; home" in platform.here.hw("status").good().out
 
 
 def test_an_app_keeps_streaming_during_a_self_update(platform: Upgraded) -> None:
@@ -225,15 +225,15 @@ def test_an_app_keeps_streaming_during_a_self_update(platform: Upgraded) -> None
     try:
         wait_for(copied.read_text, "the first records")
         pids, broker = platform.pids(), here.pid("broker")
-        platform.upgrade(_with_other_broker(versions.broken(platform.new, "0.2.5", "")), "--healthy-for", "1").good()
+        platform.upgrade(_with_other_broker(versions.broken(platform.new, "0.7.5", "")), "--healthy-for", "1").good()
         wait_for(lambda: here.pid("broker") != broker, "the broker of the new version")
         count = len(copied.read_text().split())
         wait_for(lambda: len(copied.read_text().split()) > count + 50, "records after the upgrade")
         numbers = [int(line) for line in copied.read_text().split("\n")[:-1]]
         assert numbers == list(range(len(numbers))) and platform.pids() == pids
-        assert here.hw("versions", "--json").json["headworks"] == "0.2.5"
+        assert here.hw("versions", "--json").json["headworks"] == "0.7.5"
     finally:
-        here.hw("app", "remove", "stream").good()
+        here.hw("app", "rm", "stream").good()
     here.hw("rollback", "headworks").good()
 
 
@@ -251,23 +251,23 @@ def _events(platform: Upgraded, kind: str) -> list[dict[str, Any]]:
 @pytest.mark.slow
 def test_a_plan_changes_nothing(platform: Upgraded) -> None:
     platform.use_new()
-    before = platform.here.hw("history", "headworks").good().out
-    plan = platform.upgrade(versions.broken(platform.new, "0.2.1", ""), "--plan").good()
-    assert "Headworks: 0.1.9 → 0.2.1" in plan.out
-    assert platform.here.hw("history", "headworks").good().out == before
+    before = platform.here.hw("releases", "headworks").good().out
+    plan = platform.upgrade(versions.broken(platform.new, "0.7.1", ""), "--plan").good()
+    assert "Headworks: 0.6.9 → 0.7.1" in plan.out
+    assert platform.here.hw("releases", "headworks").good().out == before
 
 
 @pytest.mark.slow
 def test_a_trial_can_be_ended_manually(platform: Upgraded) -> None:
     platform.use_new()
-    platform.upgrade(versions.broken(platform.new, "0.2.2", ""), "-d").good()
+    platform.upgrade(versions.broken(platform.new, "0.7.2", ""), "-d").good()
     refused = platform.upgrade(platform.new)
-    assert refused.code == 7 and "version 0.2.2 is still in its trial period" in refused.err
+    assert refused.code == 7 and "version 0.7.2 is still in its trial period" in refused.err
     assert "is in its trial period" in wait_for(
         lambda: platform.here.hw("versions", "--json").json["note"], "the new version"
     )
-    assert "Headworks 0.1.9 is running" in platform.here.hw("rollback", "headworks").good().out
-    newest = platform.here.hw("history", "headworks", "--json").good().json["releases"][-1]
+    assert "Headworks 0.6.9 is running" in platform.here.hw("rollback", "headworks").good().out
+    newest = platform.here.hw("releases", "headworks", "--json").good().json["releases"][-1]
     assert newest["state"] == "rolled back" and newest["reason"].startswith("rolled back by ")
 
 
@@ -277,7 +277,7 @@ def test_another_installation_does_not_change_the_version(platform: Upgraded) ->
     here, system = platform.here, platform.boot()["system"]["pid"]
     stderr = here.hw("up", str(here.folder), "-d").good().err
     assert (
-        f"the platform is pinned to Headworks 0.1.9 by `hw self-update`; this `hw` is version {__version__}" in stderr
+        f"the platform is pinned to Headworks 0.6.9 by `hw self-update`; this `hw` is version {__version__}" in stderr
     )
     platform.old_hw("up", str(here.folder), "-d").good()  # it writes its own Python into the settings of boot
     assert "modules/headworks/launcher.py" in (here.home / "runtime/boot/settings.json").read_text()
@@ -288,22 +288,22 @@ def test_another_installation_does_not_change_the_version(platform: Upgraded) ->
         return now["state"] == "up" and now["pid"] != system  # boot may not have noticed the end yet
 
     wait_for(is_new, "the next system process")
-    assert here.hw("status", "--json").good().json["version"] == "0.1.9"
+    assert here.hw("status", "--json").good().json["version"] == "0.6.9"
 
 
 def test_a_newer_version_can_be_rolled_back_manually(platform: Upgraded) -> None:
     platform.use_new()
     (platform.here.home / "runtime/system/die_at").write_text("before_proof\nafter_proof")  # kill -9 at both
-    newer = versions.broken(platform.new, "0.5.0", "")
+    newer = versions.broken(platform.new, "0.8.2", "")
     platform.upgrade(newer, "--healthy-for", "0").good()
     wait_for(lambda: not (platform.here.home / "runtime/system/die_at").exists(), "both deaths")
-    wait_for(lambda: _events(platform, "UpgradeDone")[-1]["data"]["release"] == "0.5.0", "the event")
-    assert "Headworks 0.1.9 is running" in platform.here.hw("rollback", "headworks").good().out
+    wait_for(lambda: _events(platform, "UpgradeDone")[-1]["data"]["release"] == "0.8.2", "the event")
+    assert "Headworks 0.6.9 is running" in platform.here.hw("rollback", "headworks").good().out
     answer = platform.here.hw("versions", "--json").good().json
-    assert (answer["headworks"], answer["others"][0], answer["note"]) == ("0.1.9", "0.5.0", "")
+    assert (answer["headworks"], answer["others"][0], answer["note"]) == ("0.6.9", "0.8.2", "")
     if platform.is_real:  # the store has the new format
-        done = platform.here.hw("rollback", "headworks", "0.0.9")
-        assert done.code == 1 and f"its format is {FORMAT}, this version knows 1" in done.err
+        done = platform.here.hw("rollback", "headworks", "0.6.0")
+        assert done.code == 1 and f"it has format {FORMAT}, but this version supports format 8" in done.err
 
 
 @pytest.mark.slow
@@ -312,7 +312,7 @@ def test_a_full_disk_keeps_the_version(platform: Upgraded) -> None:
         here.up()
         try:
             system = here.pid("system")
-            done = here.hw("upgrade", str(platform.new), env=platform.pip)
+            done = here.hw("self-update", str(platform.new), env=platform.pip)
             assert done.code == 1 and "no space left on device" in done.err.lower(), done.err
             assert here.pid("system") == system and here.until("sleeper", "ready")
             assert not [*(here.home / "modules").glob(".*"), *(here.home / "modules/headworks/version").iterdir()]

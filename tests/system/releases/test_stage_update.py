@@ -1,28 +1,22 @@
-"""Running platforms of 0.2.0 and 0.5.0 are updated to this version while numbered records flow through stages."""
+"""A running platform of the previous release is updated to this version while numbered records flow through stages."""
 
-import os
 import shutil
-import signal
 import sqlite3
-import subprocess
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from headworks.host.processes import arguments, process_tree
-from headworks.host.stage_workers import worker_of
 from headworks.streams.address import bootstrap_of
 from support import platform_versions as versions
-from support.cli import Site, site
+from support.cli import HW, Done, Site
 from support.ports import free_port
 from support.receivers import http_server
 from support.released_site import released_site
 from support.stages import values
 from support.waiting import wait_for
 
-RELEASE = "bd649225"
-NOTE = "  store: since 0.3.0, a new table"
+NOTE = "  double: unchanged until the file is applied or deployed again. Then the division changes"
 STAGES = ("copy", "double", "store")
 UNITS = """
 topics: {numbers: {}}
@@ -30,7 +24,7 @@ services:
   write: {command: [python, write.py], ready: spawned, restart: never}
 stages:
   copy: {from: numbers, to: copies}
-  double: {from: copies, to: doubled, sql: "select n, 2 * n as twice from records"}
+  double: {from: copies, to: doubled, sql: "select n, (4 * n + 1) / 2 as twice from records"}
   store: {from: doubled, to: "sqlite:numbers.db?table=numbers"}
 """
 RULE = """
@@ -89,77 +83,82 @@ def assert_no_record_is_lost(here: Site) -> None:
     assert "incident" not in here.hw("status").good().out
 
 
+def start_released(here: Site, units: str) -> None:
+    """The file has no `version`, so its division truncates."""
+    (here.folder / "write.py").write_text(WRITE)
+    (here.folder / "platform.yaml").write_text(f"platform: test\n{units}")
+    here.hw("up", str(here.folder), "--wait").good()
+    await_records(here)
+
+
 @pytest.mark.slow
-def test_stages_update_and_roll_back_without_a_lost_or_duplicated_record(tmp_path: Path) -> None:
-    if not versions.earlier(tmp_path / "earlier", RELEASE):
-        pytest.skip("a shallow clone does not have the earlier commit")
+def test_stages_keep_their_results_through_a_failed_trial_and_an_update(tmp_path: Path) -> None:
     versions.present(tmp_path / "present")
-    old_python = versions.install(versions.build(tmp_path / "earlier", "0.2.0", tmp_path), tmp_path / "old")
-    new_wheel = versions.build(tmp_path / "present", "0.2.99", tmp_path)
-    with site() as here:
-        (here.folder / "write.py").write_text(WRITE)
-        here.write(UNITS)
-        up = [old_python, "-c", "from headworks.cli.main import run; run()", "up", here.folder, "--wait"]
-        subprocess.run(up, env=here.environment(), cwd=here.folder, check=True)
+    wheel = versions.build(tmp_path / "present", "0.6.99", tmp_path)
+    with released_site(tmp_path) as here:
+        start_released(here, UNITS)
+        assert here.hw("self-update", str(wheel), "--plan", env=offline()).good().err.count(NOTE) == 1
+
+        pids = stage_pids(here)
+        here.hw("self-update", str(wheel), "--healthy-for", "1h", "-d", env=offline()).good()
+        wait_for(lambda: here.hw("status", "--json").json["version"] == "0.6.99", "the version on trial")
+        assert stage_pids(here) == pids
+        assert "may still roll back" in current_hw(here, "apply").err
+        here.hw("restart", "double").good()
         await_records(here)
+        replace_broker(here, "rollback", "headworks")
+        assert "nothing to change" in here.hw("plan").good().out
 
-        plan = [*up[:3], "self-update", new_wheel, "--plan"]
-        env = here.environment() | offline()
-        output = subprocess.run(plan, env=env, cwd=here.folder, capture_output=True, text=True, check=True)
-        assert output.stderr.count(NOTE) == 1, "the command of 0.2.0 shows the notes of the new version"
-
-        messages = replace_broker(here, "self-update", str(new_wheel), "--healthy-for", "0")
-        assert messages.count(NOTE) == 1 and messages.index(NOTE) < messages.index("0.2.0 → 0.2.99")
+        messages = replace_broker(here, "self-update", str(wheel), "--healthy-for", "0")
+        assert messages.index(NOTE) < messages.index("0.6.0 → 0.6.99") < messages.index("migrated to format 9")
         for name in STAGES:  # in between, stages of both versions form the chain
             here.hw("restart", name).good()
             await_records(here)
-        (worker,) = {worker_of(pid) for pid in stage_pids(here)}
-        assert worker is not None
-
-        here.write(UNITS.replace("restart: never", "cpu_affinity: 0"))
-        warning = here.hw("rollback", "headworks", "--plan").good().err
-        assert "0.2.0 rejects these settings" in warning and "cpu_affinity" in warning
-        here.write(UNITS)
-        assert "rejects" not in here.hw("rollback", "headworks", "--plan").good().err
-
-        replace_broker(here, "rollback", "headworks")
-        assert here.hw("versions", "--json").good().json["headworks"] == "0.2.0"
-        here.hw("restart", "double").good()
-        await_records(here)
-        assert [worker_of(pid) for pid in stage_pids(here)] == [worker, None, worker]
-        os.kill(worker, signal.SIGKILL)
-        await_records(here)
-        here.hw("restart", "copy", "store").good()
-        await_records(here)
-        assert not any(map(worker_of, stage_pids(here)))
-        wait_for(lambda: not any(b"headworks.stage.worker" in arguments(pid) for pid in process_tree(here.pid("boot"))))
-
+        assert "it has format 9" in here.hw("rollback", "headworks").err
         assert_no_record_is_lost(here)
 
+        plan = current_hw(here, "plan").good().out
+        assert "the division changes" in plan and "3 units unchanged" in plan
+        (here.folder / "platform.yaml").write_text(f"platform: test\n{UNITS.replace(') / 2', ') // 2')}")
+        assert "nothing to change" in current_hw(here, "plan").good().out
 
-@pytest.mark.parametrize("method", ["wheel", "in place"])
-def test_a_platform_from_before_the_modules_moved_is_updated(tmp_path: Path, method: str) -> None:
-    """After an update in place, the old processes find only the new files until the platform switches."""
+
+def current_hw(here: Site, *arguments: str) -> Done:
+    """Run the command of this version on a site of the previous release."""
+    released, here.program = here.program, (HW,)
+    try:
+        return here.hw(*arguments)
+    finally:
+        here.program = released
+
+
+def test_an_installation_is_updated_in_place(tmp_path: Path) -> None:
+    """The old processes find only the new files until the platform switches."""
     versions.present(tmp_path / "present")
-    with released_site("0.5.0", "508334bc", tmp_path) as here, http_server() as hook:
-        (here.folder / "write.py").write_text(WRITE)
-        here.write(UNITS.replace("numbers: {}", "numbers: {}, levels: {}") + RULE.replace("URL", hook.url))
-        here.hw("up", str(here.folder), "--wait").good()
-        await_records(here)
-
-        if method == "wheel":
-            wheel = versions.build(tmp_path / "present", "0.5.99", tmp_path)
-            replace_broker(here, "self-update", str(wheel), "--healthy-for", "0")
-        else:
-            (package,) = tmp_path.glob("environment/lib/*/site-packages/headworks")
-            shutil.rmtree(package)
-            shutil.copytree(tmp_path / "present/src/headworks", package)
-            here.hw("topic", "produce", "levels", '{"level": 4}', "--key", "before").good()
-            wait_for(hook.alerts, "the first alert of the old system process")
-            replace_broker(here, "self-update", "--installed")
+    with released_site(tmp_path) as here, http_server() as hook:
+        start_released(here, UNITS.replace("numbers: {}", "numbers: {}, levels: {}") + RULE.replace("URL", hook.url))
+        (package,) = tmp_path.glob("environment/lib/*/site-packages/headworks")
+        shutil.rmtree(package)
+        shutil.copytree(tmp_path / "present/src/headworks", package)
+        assert "runs an older version of Headworks" in here.hw("apply").err
+        assert NOTE in replace_broker(here, "self-update", "--installed")
 
         here.hw("topic", "produce", "levels", '{"level": 4}', "--key", "after").good()
         wait_for(lambda: any("after" in about for _, about in hook.alerts()), "an alert of the old rule")
         here.hw("restart", *STAGES).good()
         await_records(here)
         assert_no_record_is_lost(here)
+
+
+@pytest.mark.slow
+def test_a_platform_from_before_the_previous_release_must_be_stopped(tmp_path: Path) -> None:
+    versions.present(tmp_path / "present")
+    wheel = versions.build(tmp_path / "present", "0.6.99", tmp_path)
+    with released_site(tmp_path, "0.5.0", "508334bc") as here:
+        start_released(here, UNITS)
+        refused = here.hw("self-update", str(wheel), "--healthy-for", "0", env=offline())
+        assert refused.code == 1 and "this platform runs Headworks 0.5.0; update it to 0.6.0 first" in refused.err
+        assert_no_record_is_lost(here)
+
+        here.hw("down").good()
+        assert NOTE in current_hw(here, "up", "-d", "--home", str(here.home)).good().err

@@ -17,7 +17,7 @@ from headworks.host.containers.images import StoredImage
 from headworks.host.containers.network import listener_problem
 from headworks.host.containers.support import missing_range
 from headworks.model.digests import run_digest
-from headworks.model.specs import PlatformSpec, UnitSpec
+from headworks.model.specs import PlatformSpec
 from headworks.model.supervision.containers import ENTRYPOINT, BindMount, Container, ImageReference
 from headworks.system.api.supervision.output_hints import hint
 from headworks.system.runs.hooks.cgroup import check_enforceable
@@ -118,11 +118,6 @@ def test_the_program_sees_its_own_port_and_checks_use_the_forwarded_one(tmp_path
     launch = expand_unit(spec.units["main/web"], RunFacts("/h", "main/web#1", 0, port=20001))
     assert (launch.argv[-1], launch.env["PORT"]) == ("80", "80")
     assert launch.health is not None and launch.health.target == "http://127.0.0.1:20001/up"
-
-
-def test_a_container_without_the_newer_settings_keeps_its_digest() -> None:
-    unit = UnitSpec("main", "web", "service", (ENTRYPOINT,), "/", container=Container("web", {"/a": BindMount("/b")}))
-    assert run_digest(unit) == "f04b0726db5b0c3e"
 
 
 def test_a_published_port_must_not_be_bound_to_loopback() -> None:

@@ -1,4 +1,4 @@
-"""A field alone gives a new setting its digests, its plan and its place in the store. Subclasses are a later version."""
+"""A field alone gives a new setting its digests, plan and storage. Subclasses stand for a later version."""
 
 from typing import Annotated
 
@@ -86,6 +86,4 @@ def test_the_plan_reports_no_restart_for_a_new_hold_time() -> None:
     old, new = (platform(proxy=ServiceProxy("127.0.0.1", 80, hold_s=hold_s)) for hold_s in (60.0, 5.0))
     assert run_digest(old.units["main/web"]) == run_digest(new.units["main/web"])
     assert plan(old, new).changes[0].step == "reload"
-    assert run_digest(platform(proxy=ServiceProxy("127.0.0.1", 80)).units["main/web"]) != run_digest(
-        new.units["main/web"]
-    )
+    assert plan(platform(proxy=ServiceProxy("127.0.0.1", 80)), new).changes[0].step == "restart"

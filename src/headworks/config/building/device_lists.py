@@ -130,7 +130,7 @@ def _build(declared: Declared, key: str, read: Callable[[], AssignedRows | None]
 
 def _read_or_restore(declared: Declared, key: str, read: Callable[[], AssignedRows | None]) -> AssignedRows | None:
     """Read a list, unless its release is registered: another version of Headworks may have read it differently."""
-    stored = declared.stored_lists() if getattr(declared.settings, key) else None
+    stored = None if key == "from" else declared.stored_lists()
     if stored is None:
         return read()
     selectors = stored.node_lists or NodeLists()

@@ -243,9 +243,8 @@ def _compare(section: str, subject: str, old: Values, new: Values, redactor: Red
             continue
         old_text, new_text = (None if value is None else masked(key, value.shown, redactor) for value in pair)
         risk, warning = risk_of(key, before, after)
-        changes.append(
-            SettingChange(key, old_text, new_text, subject, risk, warning or division_warning(key, before, after))
-        )
+        warning = "; ".join(filter(None, (warning, division_warning(key, before, after))))
+        changes.append(SettingChange(key, old_text, new_text, subject, risk, warning))
         if SECTION in (before, after):
             sections.add(key)
     for change in changes:  # the settings of a section already show that it is added or removed

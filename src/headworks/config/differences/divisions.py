@@ -15,4 +15,5 @@ def division_warning(key: str, old: object, new: object) -> str:
     if not (_QUERY_KEY.search(key) and isinstance(old, str) and isinstance(new, str)):
         return ""
     before, after = words_of(old), words_of(new)
-    return DIVISION_WARNING if after.count("//") < before.count("//") and "/" in after else ""
+    may_divide = "/" in after or "${file:" in new
+    return DIVISION_WARNING if may_divide and after.count("//") < before.count("//") else ""

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from headworks.config.building.host_checks import Checks
 from headworks.config.differences.compare import changed_settings
+from headworks.config.differences.divisions import DIVISION_WARNING
 from headworks.config.loading import load
 from headworks.config.reading.applied_from import applied_from
 from headworks.config.reading.diagnostics import ConfigError
@@ -52,15 +53,12 @@ def own_notes(home: Path) -> str:
 def _changed_results(
     converted: PlatformSpec | None, as_written: PlatformSpec | None
 ) -> Iterator[tuple[list[str], str]]:
-    """The warnings of the plan that applies or deploys the same files again."""
+    """The results that change in the plan that applies or deploys the same files again."""
     if converted is None or as_written is None:
         return
-    subjects: dict[str, dict[str, None]] = {}
-    for setting in changed_settings(converted, as_written, Redactor(())):
-        if setting.warning and not setting.risk:
-            subjects.setdefault(setting.warning, {})[setting.subject] = None
-    for warning, names in subjects.items():
-        yield list(names), f"unchanged until the file is applied or deployed again. Then {warning}."
+    settings = changed_settings(converted, as_written, Redactor(()))
+    if subjects := {setting.subject for setting in settings if DIVISION_WARNING in setting.warning}:
+        yield list(subjects), f"unchanged until the file is applied or deployed again. Then {DIVISION_WARNING}."
 
 
 def _file_errors(home: Path) -> list[str]:

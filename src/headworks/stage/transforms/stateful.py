@@ -178,6 +178,7 @@ class StatefulSql(Sql):
         query = self._query_for(records)
         if self._is_per_key and not all(record.key for record in records):
             self._notices.add("key", "records without a key share one state; set `key` in `fields` or an earlier stage")
+        self._truncated_counters = {name.replace("//", "/"): name for name in query.state.counters if "//" in name}
         is_sequential = query.state.columns_of(LAST_OUTPUT) or query.state.counters or self.latest
         if is_sequential or (outputs := self._apply_batch(query, partition, records)) is None:
             result = self._apply_each(query, partition, records)
@@ -237,8 +238,8 @@ class StatefulSql(Sql):
                 outcomes.setdefault("late", []).append(number)
                 continue
             if has_counters:
-                query.counters.states = state.counters or {}
-                query.counters.before_resets = state.before_resets or {}
+                query.counters.states = self._by_current_name(state.counters)
+                query.counters.before_resets = self._by_current_name(state.before_resets)
             try:
                 latest = self.latest.values_of(record) if self.latest else ()
                 results = query.apply(record, state.previous, state.last_output, latest)
@@ -259,6 +260,12 @@ class StatefulSql(Sql):
             is_kept = self._is_per_key and record.value is not None
             self._store.put(record.key or b"", _encode(state) if is_kept else None)
         return Result(outputs, failed, outcomes)
+
+    def _by_current_name[T](self, stored: dict[str, T] | None) -> dict[str, T]:
+        """A counter is stored under its expression, in which a migration may have turned `/` into `//`."""
+        if not stored or not self._truncated_counters:
+            return stored or {}
+        return {self._truncated_counters.get(name.replace("//", "/"), name): value for name, value in stored.items()}
 
     def _advanced(self, counters: Counters) -> tuple[dict[str, CounterState], dict[str, Reading] | None]:
         """The `counters` and `before_resets` of a key after the query has run on its record."""

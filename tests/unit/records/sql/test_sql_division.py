@@ -40,7 +40,7 @@ def values(records: list[Record]) -> list[Any]:
 def evaluated(expression: str, convert: Callable[[str], str] = str) -> tuple[Any, str]:
     sql = convert(f"select {expression} as result from records")
     assert query_problem(sql) is None
-    query = RecordQuery(sql, edition=edition)
+    query = RecordQuery(sql)
     (row,) = values(query.apply(record(**FIELDS)))
     return row["result"], "; ".join(query.division_warnings)
 
