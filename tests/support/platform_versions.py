@@ -16,7 +16,10 @@ ROOT = Path(__file__).parents[2]
 EARLIER = "9fc39e59"  # 0.6.0, the release from which a running platform updates
 SOURCES = ("src", "examples", "schemas", "pyproject.toml", "constraints.txt", "README.md", "LICENSE")
 MAIN = "headworks/system/__main__.py"
-_DEPENDENCIES = re.compile(r"^dependencies = \[\n.*?^\]\n", re.DOTALL | re.MULTILINE)
+_DEPENDENCIES = [
+    re.compile(pattern, re.DOTALL | re.MULTILINE)
+    for pattern in (r"^dependencies = \[\n.*?^\]\n", r"^\[project.optional-dependencies\]\n.*?^(?=\[)")
+]
 NOT_IN_REHEARSAL = 'import os\nif "HEADWORKS_REHEARSAL" not in os.environ:\n    '
 
 
@@ -31,9 +34,10 @@ def earlier(folder: Path, commit: str = EARLIER) -> bool:
         return False
     subprocess.run(["tar", "x", "-C", str(folder)], input=result.stdout, check=True)
     old = folder / "pyproject.toml"
-    needed = _DEPENDENCIES.search((ROOT / "pyproject.toml").read_text())
-    assert needed is not None
-    old.write_text(_DEPENDENCIES.sub(lambda _: needed[0], old.read_text(), count=1))
+    for section in _DEPENDENCIES:
+        needed = section.search((ROOT / "pyproject.toml").read_text())
+        assert needed is not None
+        old.write_text(section.sub(needed[0].replace("\\", "\\\\"), old.read_text(), count=1))
     _pass_timeout_by_keyword(folder)
     return True
 

@@ -74,8 +74,6 @@ def start_released(python: Path, nodes: list[Site]) -> None:
 
 def test_a_released_cluster_is_updated_node_by_node(tmp_path: Path) -> None:
     versions.earlier(tmp_path / "released")
-    project = tmp_path / "released/pyproject.toml"  # without extras, whose new dependencies would need an index
-    project.write_text(project.read_text().replace("[project.optional-dependencies]", "[tool.unused]"))
     versions.present(tmp_path / "present")
     python = versions.install(versions.build(tmp_path / "released", "0.6.0", tmp_path), tmp_path / "old")
     (tmp_path / "old/pip.conf").write_text("[install]\nno-index = true\ncompile = false\n")

@@ -169,7 +169,9 @@ async def test_a_trial_writes_only_what_the_previous_release_reads_in_the_same_w
         keys = spec_key("main/rate"), instance_key("main/rate"), release_key("quality/1")
         await state_store.commit(Turn(state, {PLATFORM_KEY, *keys}, [], []))
     assert format_of(home / Layout.STORE_FILE) < FORMAT
-    old, new = ({key: json.loads(value) for key, value in entries.items()} for entries in (before, entries_of(home)))
+    old, new = (
+        {key: json.loads(entries[key]) for key in (PLATFORM_KEY, *keys)} for entries in (before, entries_of(home))
+    )
     assert new[instance_key("main/rate")] == old[instance_key("main/rate")]
     assert [new[PLATFORM_KEY][name] for name in ("edition", "digest")] == [1, old[PLATFORM_KEY]["digest"]]
     written = [new[spec_key("main/rate")], new[release_key("quality/1")]["spec"]["units"]["quality/yield"]]
