@@ -15,7 +15,6 @@ import msgspec
 
 from headworks.foundation.control_characters import last_state, one_line, plain, strip_controls
 from headworks.model.scheduling.trigger_input import EVENTS_TOPIC
-from headworks.model.signals.devices import summary_id_of
 from headworks.names import instance_of, short, short_names
 
 ITEMS_MAX = 20  # per message; the rest are counted
@@ -87,7 +86,7 @@ def alert_of(
             events.setdefault(instance_of(str(event.get("about", ""))), []).append(record)
         else:
             others.setdefault(str(record.get("topic", "")), []).append(record)
-    items = [_summarize_events(matched, home) for matched in _without_summaries(events)] + [
+    items = [_summarize_events(matched, home) for matched in events.values()] + [
         _summarize_data(*entry) for entry in others.items()
     ]
     items = items or list(otherwise)
@@ -96,14 +95,6 @@ def alert_of(
     if len(subject) > SUBJECT_CHARACTERS_MAX:
         subject = subject[: SUBJECT_CHARACTERS_MAX - 1] + "…"
     return Alert(platform, host, subject, items[:ITEMS_MAX], max(0, len(items) - ITEMS_MAX))
-
-
-def _without_summaries(events: Mapping[str, list[Record]]) -> Iterator[list[Record]]:
-    """The events of each subject. Those of a device list's summary would only repeat those of its devices."""
-    summaries = {summary_id_of(id) for id in events}
-    for id, records in events.items():
-        if id not in summaries or not all((record["value"].get("data") or {}).get("summary") for record in records):
-            yield records
 
 
 def without_records(unit: str, after: Iterable[str]) -> list[Item]:

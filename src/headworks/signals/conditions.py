@@ -40,14 +40,12 @@ def device_conditions(table: DeviceTable, alerts: Mapping[str, Alert]) -> Iterat
         alert = alerts.get(condition.id)
         return alert is None or bool(alert.problem.group), condition.devices is None, natural(condition.id)
 
-    for name, stage in table.stages.items():
+    for name in table.stages:
         if table.outage(name):
             continue
         of_gateways = list(_gateways(table, name, alerts))
         of_devices, device_count = _devices(table, name, alerts)
-        failures = _with_flood(name, sorted((*of_gateways, *of_devices), key=rank), len(of_gateways) + device_count)
-        has_summary = stage.status.is_list and stage.settings.has_summary_alert
-        yield from (replace(condition, has_summary=has_summary) for condition in failures)
+        yield from _with_flood(name, sorted((*of_gateways, *of_devices), key=rank), len(of_gateways) + device_count)
 
 
 def with_devices(table: DeviceTable, conditions: Iterable[Condition]) -> Iterator[Condition]:

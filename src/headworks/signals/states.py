@@ -74,7 +74,6 @@ class StageSettings(NamedTuple):
     labels: TopicLabels = TopicLabels()
     interval_s: float = 0.0  # see `StageSpec.device_interval_s`
     silence_rules: Sequence[RuleSpec] = ()
-    has_summary_alert: bool = False  # if it reads a list; see `core/alarms/summary_alerts.py`
 
 
 class _Expiry(NamedTuple):

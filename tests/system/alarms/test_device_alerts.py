@@ -25,7 +25,6 @@ stages:
 """
 GARBAGE = bytes(10_000)  # too long, which fails a poll without a timeout
 PUMP = "device:main/pumps:pump-"
-SUMMARY = "stage-warning:main/pumps"
 
 
 def alerts(receiver: HttpServer, rules: str = "") -> str:
@@ -78,32 +77,6 @@ def test_each_failed_device_is_reported_acknowledged_and_silenced_on_its_own() -
         assert open_alerts(here)[f"{PUMP}0"]["taken_by"]
         wait_for(lambda: f"{PUMP}1" not in open_alerts(here))
         assert "acknowledged by" in here.hw("alert", "ack", "pump-1").good().out, "it has ended unacknowledged"
-
-
-def test_version_1_keeps_the_alert_id_of_a_whole_list() -> None:
-    def events() -> list[str]:
-        listed = here.hw("events", "--json").good().json["events"]
-        return [event["kind"] for event in listed if event["about"] == SUMMARY and "Alert" in event["kind"]]
-
-    where = f'value.kind == "AlertRaised" and value.about == "{SUMMARY}"'
-    with modbus_fleet(3) as fleet, http_server() as receiver, site() as here:
-        write_list(here, fleet)
-        task = f"{{command: [touch, called], trigger: {{data: {{topic: events, where: '{where}'}}}}}}"
-        here.up(PUMPS + alerts(receiver) + f"tasks: {{call: {task}}}\n")
-        fleet.garbage = dict.fromkeys(range(2), GARBAGE)
-        wait_for((here.folder / "called").exists, "the task")
-        wait_for(lambda: raised(receiver) == open_alerts(here).keys() == {f"{PUMP}0", f"{PUMP}1"})
-
-        here.hw("debug", "system", "restart").good()
-        assert here.hw("alert", "ack", SUMMARY, "--json").good().json["about"] == SUMMARY
-        assert [bool(alert["taken_by"]) for alert in open_alerts(here).values()] == [True, True]
-        here.hw("alert", "ack", "pumps", "--release").good()
-        assert [bool(alert["taken_by"]) for alert in open_alerts(here).values()] == [False, False]
-
-        fleet.garbage = {}
-        wait_for(lambda: events() == ["AlertRaised", "AlertTaken", "AlertTaken", "AlertSolved"])
-        assert SUMMARY not in {id for _, id in receiver.alerts()}
-        assert here.hw("alert", "ack", SUMMARY).code == 4
 
 
 @pytest.mark.slow
@@ -173,10 +146,6 @@ def test_a_server_routes_a_flood_of_an_edge_node_and_keeps_its_devices() -> None
         wait_for(lambda: routed() == list(range(1, 30, 2)))
         main.hw("alert", "ack", "pump-29").good()
         wait_for(lambda: open_alerts(north)[f"{PUMP}29"]["taken_by"])
-        main.hw("alert", "ack", f"{SUMMARY}@north").good()
-        wait_for(lambda: all(open_alerts(north)[f"{PUMP}{n}"]["taken_by"] for n in range(30)))
-        kinds = [event["kind"] for event in Client(main.home).events(limit=1000)["events"] if SUMMARY in event["about"]]
-        assert kinds.count("AlertRaised") == 1 and "AlertTaken" in kinds
         labels = partial(Client(main.home).call, "GET", "/v1/devices/labels?node=every&topic=a&label=line=2")
         assert states(main)["good"] == 2 and labels()["states"]["spare"] == "good"
         power_off(north)

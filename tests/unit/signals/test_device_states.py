@@ -312,21 +312,6 @@ def test_polled_devices_fail_alone_or_with_their_gateway(tmp_path: Path) -> None
     assert plant.failures() == ["gateway:hub:502"]
 
 
-@pytest.mark.parametrize("version", [1, 2])
-def test_the_failures_of_a_list_have_a_summary_in_version_1(tmp_path: Path, version: int) -> None:
-    plant = Plant(tmp_path, version=version)
-    behind = DeviceFault("gateway is unavailable", is_unreachable=True, gateway="hub:502")
-    plant.poll(behind=behind, bad=DeviceFault("illegal address"), **{f"p{n}": DEAD for n in range(50)})
-    assert {condition.has_summary for condition in device_conditions(plant.table, {})} == {version == 1}
-
-
-def test_an_overdue_sender_has_no_summary(tmp_path: Path) -> None:
-    plant = Plant(tmp_path, "device_interval: 1m", version=1)
-    plant.every_minute(oven=1)
-    plant.after(600)
-    assert [condition.has_summary for condition in device_conditions(plant.table, {})] == [False]
-
-
 def test_a_flood_lists_few_conditions_and_keeps_those_with_alerts(tmp_path: Path) -> None:
     plant, registry = Plant(tmp_path), ConditionRegistry()
     plant.poll(**{f"p{n}": DEAD for n in range(50)})

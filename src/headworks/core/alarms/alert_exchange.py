@@ -44,7 +44,6 @@ class FloodEntry(Struct, frozen=True):
     labels: Labels = {}
     devices: DeviceGroup | None = None
     occurrence: Occurrence | None = None
-    has_summary: bool = False
 
 
 class AlertExchange(Struct, frozen=True):
@@ -162,7 +161,6 @@ def flood_of(exchange: AlertExchange, node: str) -> list[Problem]:
             labels=problem.labels,
             devices=problem.devices,
             occurrence=problem.occurrence,
-            has_summary=problem.has_summary,
         )
         for problem in exchange.flood
     ]

@@ -10,8 +10,6 @@ and is sent when `after` has passed since the last message.
 A silenced alert, and one that belongs to the group of a flood, is *quiet*: it is listed and can be acknowledged, but
 has no reminders, and its events have kinds of their own, so that they trigger no notification task.
 
-In version 1, the alerts of a device list also produce the events of their summary (`summary_alerts.py`).
-
 `system/alarms/alerts.py` passes the current problems to `judge`, which returns an `AlertsSeen` event. `core/fold.py`
 applies it with `record_changes`, so the state and the events are committed together.
 """
@@ -24,14 +22,12 @@ from typing import Any
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from headworks.core.alarms.summary_alerts import has_reminder, members_by_summary, summary_id, summary_of
 from headworks.core.draft import Draft, record_event
 from headworks.foundation.durations import span
 from headworks.model.alarms.alerts import Alert, AlertAcknowledged, AlertChange, AlertsSeen, Problem
 from headworks.model.alarms.controls import SilenceIndex
 from headworks.model.alarms.rules import ALARMS_MAX, DETAILED_MAX
 from headworks.model.keys import ALERTS_KEY
-from headworks.model.signals.devices import split_device_id
 from headworks.model.specs import AlertSettings
 from headworks.model.state import Now
 from headworks.names import split_node
@@ -174,7 +170,7 @@ def _change(
         return AlertChange(problem, False, (silence.ended_at or silence.until_at) if silence else now.wall)
     updated = replace(alert.problem, severity=problem.severity, kind=problem.kind, group=problem.group)
     updated = replace(updated, is_standby=problem.is_standby, labels=problem.labels, devices=problem.devices)
-    updated = replace(updated, has_summary=problem.has_summary, basis=problem.basis, blinds=problem.blinds)
+    updated = replace(updated, basis=problem.basis, blinds=problem.blinds)
     return None if (updated, is_silenced) == (alert.problem, alert.is_silenced) else AlertChange(updated, is_silenced)
 
 
@@ -236,7 +232,6 @@ def _remind_in_s(alert: Alert, settings: AlertSettings, now: Now) -> float:
 
 def record_changes(draft: Draft, event: AlertsSeen, now: Now) -> None:
     """Store the alert changes and record their events, which trigger notification tasks."""
-    previous = dict(draft.alerts)
     for alert in event.raised:
         if (subject := alert.problem.about) not in draft.alerts:
             _put_alert(draft, subject, alert)
@@ -256,38 +251,11 @@ def record_changes(draft: Draft, event: AlertsSeen, now: Now) -> None:
             _put_alert(draft, problem.about, stored)
             _record_reminder(draft, stored, now)
     _record_recurrences(draft, event, now)
-    solved = {subject: draft.alerts[subject] for subject in event.solved if subject in draft.alerts}
-    for subject in solved:
-        _put_alert(draft, subject, None)
-    summaries = members_by_summary(draft.alerts)
-    for subject, stored in solved.items():
-        if subject not in summaries:  # otherwise the summary with this ID continues it
+    for subject, reason in event.solved.items():
+        if (stored := draft.alerts.get(subject)) is not None:
+            _put_alert(draft, subject, None)
             ended = stored.ended(event.ended_at.get(subject))
-            _record(draft, "AlertSolved", ended, now, resolved_text(ended, event.solved[subject], now.wall))
-    _record_summaries(draft, previous, event.ended_at, now)
-
-
-def _record_summaries(draft: Draft, previous: Mapping[str, Alert], ended_at: Mapping[str, float], now: Now) -> None:
-    """A stage with a further warning has a stored alert with the summary's ID, whose events take precedence."""
-    before, after = members_by_summary(previous), members_by_summary(draft.alerts)
-    for id in sorted(before.keys() | after.keys()):
-        old = summary_of(before[id]) if id in before else None
-        new = summary_of(after[id]) if id in after else None
-        if new is not None:
-            new = replace(new, since_at=(old or new).since_at)
-            for member in after[id]:
-                if member.summary_since_at != new.since_at:
-                    _put_alert(draft, member.problem.about, replace(member, summary_since_at=new.since_at))
-        if id in previous or id in draft.alerts:
-            continue
-        if old is not None and new is None:
-            reason = f"{split_device_id(before[id][0].problem.about)[0]} no longer warns"
-            old = old.ended(max(ended_at.get(member.problem.about, now.wall) for member in before[id]))
-            _record(draft, "AlertSolved", old, now, resolved_text(old, reason, now.wall), summary=True)
-        elif new is not None and (old is None or (old.is_quiet and not new.is_quiet)):
-            _record(draft, "AlertRaised", new, now, raised_text(new.problem), summary=True)
-        elif new is not None and has_reminder(before[id], after[id]):
-            _record(draft, "AlertRepeated", new, now, reminder_text(new, now.wall), summary=True)
+            _record(draft, "AlertSolved", ended, now, resolved_text(ended, reason, now.wall))
 
 
 def _record_recurrences(draft: Draft, event: AlertsSeen, now: Now) -> None:
@@ -318,27 +286,14 @@ def acknowledge(draft: Draft, event: AlertAcknowledged, now: Now) -> None:
     _put_alert(draft, event.about, updated)
     text = f"{text}: {event.note}" if event.note else text
     _record(draft, "AlertTaken", updated, now, text)
-    _record_summary_acknowledgement(draft, alert, now, text)
 
 
-def _record_summary_acknowledgement(draft: Draft, previous: Alert, now: Now, text: str) -> None:
-    """Acknowledging a summary updates each member in turn, and must produce one event."""
-    if not (id := summary_id(previous.problem)) or id in draft.alerts:
-        return
-    members, about = members_by_summary(draft.alerts)[id], previous.problem.about
-    if not all(member.taken_by for member in members if member.problem.about != about):
-        return
-    is_renewal = bool(previous.taken_by and draft.alerts[about].taken_by)
-    if not is_renewal or members[0].problem.about == about:
-        _record(draft, "AlertTaken", summary_of(members), now, text, summary=True)
-
-
-def _record(draft: Draft, kind: str, alert: Alert, now: Now, text: str, **data: Any) -> None:
+def _record(draft: Draft, kind: str, alert: Alert, now: Now, text: str) -> None:
     if alert.is_quiet:
         kind = {"AlertRaised": "QuietAlertRaised", "AlertTaken": "QuietAlertTaken", "AlertSolved": "QuietAlertSolved"}[
             kind
         ]
-    record_event(draft, kind, alert.problem.about, now, text, **event_data(alert), **data)
+    record_event(draft, kind, alert.problem.about, now, text, **event_data(alert))
 
 
 def _record_reminder(draft: Draft, alert: Alert, now: Now) -> None:

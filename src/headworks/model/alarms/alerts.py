@@ -51,7 +51,6 @@ class Problem(msgspec.Struct, frozen=True):
     occurrence: Occurrence | None = None
     items: tuple[int, ...] = ()  # see `Condition.items`
     period: tuple[float, float] | None = None  # see `Condition.period` and `Alert.ended`
-    has_summary: bool = False  # see `Condition.has_summary`
     basis: str = ""  # of an alarm: see `RuleSpec.basis`
     blinds: tuple[tuple[str, str], ...] = ()  # the name and the severity of each rule that it keeps from working
 
@@ -80,7 +79,6 @@ class Alert(msgspec.Struct, frozen=True):
     is_quiet: bool = False  # silenced or grouped ever since it was raised, so there was no event `AlertRaised`
     is_untold: bool = False  # a new violation awaits its message
     is_recurrence: bool = False  # the message at `told_at` reports a new violation
-    summary_since_at: float = 0.0  # the start of its summary, which an earlier member may have begun
     formerly: str = ""  # the ID of the acknowledged alert that it continues, by which destinations know it
 
     @property

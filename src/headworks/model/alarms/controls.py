@@ -16,7 +16,7 @@ from headworks.errors import Refused
 from headworks.model.alarms.alerts import Problem
 from headworks.model.alarms.rules import split_alarm_id
 from headworks.model.label_selectors import device_selectors, fits_labels
-from headworks.model.signals.devices import split_device_id, summary_id_of
+from headworks.model.signals.devices import split_device_id
 from headworks.names import on_node, short, split_node, unit_of
 
 PATTERN_CHARS_MAX = 2500  # the longest percent-encoded ID
@@ -36,7 +36,7 @@ class Silence(Struct, frozen=True):
     """Suppresses the notifications of matching alerts. `node` confines it to the edge node that created it.
 
     With `labels`, it covers the devices that match these selectors, among the alerts that match the glob `within`.
-    Its `pattern` is then only a description, which matches nothing on a node that is too old to know labels.
+    Its `pattern` is then only a description.
     """
 
     id: Note
@@ -107,8 +107,8 @@ def alert_names(id: str, local_node: str = "") -> set[str]:
     stage, device = split_device_id(id)
     if rule:
         names = {subject, unquote(subject), key or subject}
-    elif stage:  # the summary's ID keeps selecting all failed devices of a list
-        names = {subject, unquote(subject), device or subject, stage, short(stage), summary_id_of(subject)}
+    elif stage:  # `hw status` lists a stage's failed devices under its warning
+        names = {subject, unquote(subject), device or subject, stage, short(stage), f"stage-warning:{stage}"}
     else:
         units = [unit_of(part) for part in subject.split(":") if "/" in part and not part.startswith("/")]
         names = {subject, *units, *map(short, units)}

@@ -135,7 +135,6 @@ class Condition(msgspec.Struct, frozen=True):
     occurrence: Occurrence | None = None  # of a rule
     items: tuple[int, ...] = ()  # checksums of the things that it lists; its alert is sent again for a further one
     period: tuple[float, float] | None = None  # the start and end of an alarm that an edge node reports late
-    has_summary: bool = False  # in version 1, the alerts of a device list also produce events of `stage-warning:UNIT`
 
     def concerns(self, unit: str) -> bool:
         """Whether the condition is relevant to a unit of this node, given by its full name."""

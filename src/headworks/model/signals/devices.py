@@ -7,7 +7,7 @@ from urllib.parse import quote, unquote
 import msgspec
 
 from headworks.model.label_selectors import WantedLabel, read_label
-from headworks.names import on_node, split_node
+from headworks.names import split_node
 
 DeviceState = Literal["good", "bad", "stale", "disconnected"]
 STATES: tuple[DeviceState, ...] = ("good", "bad", "stale", "disconnected")
@@ -71,12 +71,6 @@ def other_devices_id(stage: str) -> str:
 def gateway_id(stage: str, address: str) -> str:
     """The ID of a failed gateway's condition and alert."""
     return f"{GATEWAY}:{stage}:{quote(address, safe=':/')}"
-
-
-def summary_id_of(id: str) -> str:
-    """The ID that sums up all failed devices of a stage, given that of one. Empty for other alerts."""
-    stage, _ = split_device_id(id)
-    return stage and on_node(f"stage-warning:{stage}", split_node(id)[1])
 
 
 def split_device_id(id: str) -> tuple[str, str]:

@@ -279,7 +279,6 @@ def _problem(condition: Condition) -> Problem:
         occurrence=condition.occurrence,
         items=condition.items,
         period=condition.period,
-        has_summary=condition.has_summary,
     )
 
 

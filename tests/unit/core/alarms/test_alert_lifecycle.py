@@ -20,7 +20,6 @@ from headworks.core.alarms.notification_routes import (
 )
 from headworks.core.alarms.refused_notices import Refusals
 from headworks.core.alarms.standby_alerts import TAKEOVER_S, StandbyAlerts
-from headworks.core.alarms.summary_alerts import with_members as with_summarized
 from headworks.core.turn import step
 from headworks.model import codec
 from headworks.model.alarms.alerts import Alert, AlertAcknowledged, AlertsSeen, Problem
@@ -32,7 +31,6 @@ from headworks.model.keys import ALERT_CONTROLS_KEY, ALERTS_KEY
 from headworks.model.specs import AlertRoute, AlertSettings, PlatformSpec, UnitSpec
 from headworks.model.stage.specs import StageSpec
 from headworks.model.state import Now, State
-from headworks.notifications.message import alert_of
 from headworks.system.alarms.floods import with_members
 
 START = 1_790_000_000.0
@@ -349,91 +347,7 @@ def test_a_queued_recovery_is_held_if_the_problem_recurs():
     assert not notifications.doubtful_recoveries(outbox, {id}, has_lost_store=True)
 
 
-SUMMARY = "stage-warning:main/pumps"
-P1, P2 = (Problem(f"device:main/pumps:{key}", f"{key} is dead", has_summary=True) for key in ("p1", "p2"))
-GATEWAY = Problem("gateway:main/pumps:hub:502", "hub is dead", has_summary=True)
-
-
-def summary_events(node: Node, id: str = SUMMARY) -> list[str]:
-    """The kinds of the events since the previous call."""
-    events, node.events = node.events, []
-    return [event.kind for event in events if event.about == id]
-
-
-def acknowledge_summary(node: Node, **fields) -> None:
-    selected = with_summarized(node.state.alerts, [SUMMARY])
-    node.fold(*(AlertAcknowledged(id, "ann", **fields) for id in node.state.alerts if id in selected))
-
-
-@pytest.mark.parametrize("suffix", ["", "@north"])
-def test_a_summary_lasts_from_the_first_failed_device_to_the_last_and_is_not_sent(suffix):
-    node, (first, second) = Node(), (replace(item, about=item.about + suffix) for item in (P1, GATEWAY))
-    node.check(0, first)
-    assert node.notices() == ["AlertRaised"] and list(node.state.alerts) == [first.about]
-    node.check(10, first, second)
-    node.check(20, second)
-    node.check(30)
-    events = [event for event in node.events if event.about == SUMMARY + suffix]
-    assert [(event.kind, event.at - START, event.data["since"]) for event in events] == [
-        ("AlertRaised", 0, START),
-        ("AlertSolved", 30, START),
-    ]
-    assert SUMMARY not in {episode.about for episode in episodes_of(node.events)}
-
-
-def test_a_summary_has_one_reminder_for_all_devices_until_it_is_acknowledged():
-    node = Node()
-    node.check(0, P1)
-    for at_s in (50, 100, 150):
-        node.check(at_s, P1, P2)
-    assert summary_events(node) == ["AlertRaised", "AlertRepeated"]
-    node.fold(AlertAcknowledged(P1.about, "bob"))
-    node.check(250, P1, P2)
-    assert summary_events(node) == ["AlertRepeated"]
-    for fields in ({}, {"note": "ordered a part"}, {"released": True}, {}):
-        acknowledge_summary(node, **fields)
-        assert summary_events(node) == ["AlertTaken"]
-        assert {bool(alert.taken_by) for alert in node.state.alerts.values()} == {"released" not in fields}
-    assert node.check(1000, P1, P2) == []
-
-
-def test_a_summary_is_quiet_while_it_is_silenced():
-    node = Node()
-    node.silence(SUMMARY, 0, 50)
-    node.check(0, P1, P2)
-    node.check(50, P1, P2)
-    assert summary_events(node) == ["QuietAlertRaised", "AlertRaised"]
-
-
-@pytest.mark.parametrize("last", [P1, Problem(SUMMARY, "the clock is wrong")])
-def test_a_summary_and_another_warning_of_its_stage_resolve_once(last):
-    node, warning = Node(), Problem(SUMMARY, "the clock is wrong")
-    node.check(0, warning)
-    node.check(10, warning, P1)
-    acknowledge_summary(node)
-    node.check(20, last)
-    assert summary_events(node) == ["AlertRaised", "AlertTaken"]
-    node.check(30)
-    assert summary_events(node) == ["AlertSolved"]
-
-
-def test_a_device_alert_from_before_an_update_gains_its_summary():
-    node = Node()
-    node.check(0, replace(P1, has_summary=False))
-    assert summary_events(node) == []
-    assert node.check(10, P1) == summary_events(node) == ["AlertRaised"]
-
-
-def test_the_copies_of_a_flood_keep_their_summary():
-    edge, server = Node("north"), Node("main")
-    edge.check(0, *(replace(P1, about=f"{P1.about}-{n}") for n in range(200)))
-    server.check(0, *alert_exchange.flood_of(alert_exchange.offer(edge.state, "north"), "north"))
-    assert summary_events(server, f"{SUMMARY}@north") == ["AlertRaised"]
-
-
-def test_the_message_of_a_task_has_a_summary_only_without_its_devices():
-    node = Node()
-    node.check(0, P1)
-    records = [{"topic": "events", "value": msgspec.to_builtins(event)} for event in node.events]
-    assert [item.unit for item in alert_of(records, "p", "h").items] == [P1.about]
-    assert [item.unit for item in alert_of(records[1:], "p", "h").items] == [SUMMARY]
+def test_an_alert_that_was_stored_with_a_summary_loads():
+    problem = {"about": "device:main/pumps:p1", "text": "p1 is dead", "has_summary": True}
+    stored = {"problem": problem, "since_at": 1, "raised_at": 2, "told_at": 3, "summary_since_at": 1}
+    assert msgspec.convert(stored, Alert) == Alert(Problem(problem["about"], "p1 is dead"), 1, 2, 3)

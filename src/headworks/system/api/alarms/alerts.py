@@ -17,7 +17,6 @@ from headworks import names
 from headworks.core.alarms.alert_exchange import AlertExchange
 from headworks.core.alarms.alerts import complete_groups
 from headworks.core.alarms.episode_log import EpisodeLog
-from headworks.core.alarms.summary_alerts import members_by_summary, summary_id, summary_of, with_members
 from headworks.errors import Error, NotFound, Refused
 from headworks.foundation.redact import MARK
 from headworks.model.alarms.alerts import Alert, AlertAcknowledged
@@ -118,10 +117,9 @@ async def alerts(context: ApiContext, http: Http) -> Alerts:
         context.alerts.episode_replication.refresh_soon()
     current = {*stored, *context.alerts.reported_alarms(), *(alert.about for alert in response.alerts)}
     ended = ended_alarms(log, current, of_all_nodes=is_all)
-    subjects = with_members(stored, [subject])
 
     def selection(shapes: list[AlertShape]) -> list[AlertShape]:
-        return [alert for alert in shapes if not subject or alert.about in subjects][:limit]
+        return [alert for alert in shapes if not subject or alert.about == subject][:limit]
 
     return replace(response, alerts=selection(response.alerts), ended=selection(ended))
 
@@ -174,26 +172,21 @@ async def exchange_alerts(context: ApiContext, http: Http) -> AlertExchange:
 async def acknowledge_ids(context: ApiContext, request: Acknowledgements) -> Acknowledged:
     """Update this node's alerts, copies included, and the originals. An offline node gets it from the copy later."""
     request = replace(request, alerts=[await original_id(context, id) for id in request.alerts])
-    selected = with_members(context.controller.state.alerts, request.alerts)
+    selected = set(request.alerts)
     await context.alerts.replication.commit(
         AlertAcknowledged(id, request.by, request.note, request.release)
         for id, alert in context.controller.state.alerts.items()
         if id in selected or (alert.problem.group and alert.problem.group in selected)
     )
-    stored = filter(None, map(_with_summaries(context.controller.state).get, request.alerts))
+    stored = filter(None, map(context.controller.state.alerts.get, request.alerts))
     shapes = {alert.about: alert for alert in (*_current_shapes(context, stored), *await _forward(context, request))}
     log, now = await context.alerts.current_episodes(), context.clock.now().wall
     if not request.release and (
-        ended := acknowledge_ended(log, _without_own_alert(context, set(request.alerts)), request.by, request.note, now)
+        ended := acknowledge_ended(log, _without_own_alert(context, selected), request.by, request.note, now)
     ):
         await context.alerts.episodes.commit()
         shapes = {alert.about: alert for alert in ended} | shapes
     return Acknowledged(list(shapes.values()), [id for id in request.alerts if id not in shapes])
-
-
-def _with_summaries(state: State) -> dict[str, Alert]:
-    """Every alert that can be acknowledged, by ID."""
-    return {id: summary_of(members) for id, members in members_by_summary(state.alerts).items()} | state.alerts
 
 
 def _without_own_alert(context: ApiContext, ids: Iterable[str]) -> list[str]:
@@ -341,7 +334,7 @@ async def _alarm_on_other_node(context: ApiContext, id: str) -> str:
 
 def _resolve_subject(state: State, name: str, ended: list[str]) -> str:
     """Resolve a name such as `web`, `web.2` or `storage:/var` to the subject of an alert."""
-    if name in _with_summaries(state):
+    if name in state.alerts:
         return name
     try:
         unit = unit_of(names.resolve(name, state.instances)[0])
@@ -350,9 +343,6 @@ def _resolve_subject(state: State, name: str, ended: list[str]) -> str:
     if unit in state.alerts:
         return unit
     related = [subject for subject in state.alerts if unit in map(unit_of, subject.split(":"))]
-    summarized = {summary_id(state.alerts[id].problem) or id for id in related if not state.alerts[id].problem.group}
-    if len(related) > 1 and len(summarized) == 1:
-        return summarized.pop()
     if len(related) > 1:
         raise Refused(f"cannot choose among the alerts for {short(unit)}", hint=f"name one of: {', '.join(related)}")
     if not related:
