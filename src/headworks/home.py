@@ -16,7 +16,7 @@ class Layout:
     SECRET_VERSIONS = "secrets/.versions"  # the version of each secret that is shared between nodes
     TOPICS = "data"  # one directory for each partition, `TOPIC-NUMBER`, with its records
     TOPIC_SETTINGS = "metadata"  # `TOPIC.json` for each topic
-    REDO_LOG = "metadata/@redo.gone"  # recent small appends; older versions remove it as the rest of a deleted topic
+    REDO_LOG = "metadata/@redo.gone"  # recent small appends, shared by all partitions
     TOPIC_SCHEMAS = "metadata/schemas"  # `TOPIC/VERSION.json` for each schema that was ever applied
     APPS = "modules"  # one directory for each app that `hw deploy` has released: its releases, their data and logs
     PLUGINS = "modules/plugins.d"  # one directory for each package that `hw plugin add` has installed
@@ -121,7 +121,6 @@ class Layout:
     BROKER_GUESTS = "runtime/broker/shared"  # the topics that other programs may use
     BROKER_READERS = "runtime/broker/readers"  # the consumer groups of stages, data triggers and other units
     BROKER_RETENTION = "runtime/broker/retention"  # records that readers have missed or may miss, and trimmed topics
-    BROKER_REDO_OFF = "runtime/broker/redo-off"  # exists while a change of version suspends the redo log
     BROKER_SOCKET = "runtime/broker/sock"  # receives the client connections of other nodes
     MIGRATION_LOCK = "runtime/broker/migration.lock"  # locked while `hw topic migrate` pauses the topics
     MIGRATION_COPIES = "runtime/broker/migration.json"  # the topics that it created in Kafka, with their end offsets

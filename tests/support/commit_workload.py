@@ -5,7 +5,6 @@ promised, and exits with status 1 if anything is lost or repeated.
     python -m support.commit_workload HOME ACKS POINT SEED  then write until a seeded moment in one of the `POINTS`
 
 `ACKS` is a file on another disk. The run kills itself, which leaves the page cache as a power cut would find it.
-Verification also works with the code of 0.2.0.
 """
 
 import json
@@ -39,7 +38,6 @@ POINTS = {
     "re-creation": f"{LOG}.log:Log.create",
     "replay": f"{LOG}.recovery.redo_replay:_restore",
 }
-SUSPENDED = "suspended"  # instead of a point: the redo log is suspended, and the writers continue for a while
 SMALL = {"segment.bytes": "20000"}
 TOPICS = {
     "plain": {},
@@ -207,11 +205,6 @@ def main(home: str, acks: str, point: str = "", seed: str = "0") -> None:
         if point in POINTS.keys() - {"replay"}:
             die_in(point, chance)
             threading.Event().wait()
-        if point == SUSPENDED:
-            from headworks.streams.log.recovery.redo_replay import suspend
-
-            suspend(Path(home))
-            workload.wait_for_writes(chance.randrange(20, 40))
         die()
 
 

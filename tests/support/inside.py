@@ -107,8 +107,7 @@ class InsideConnection(BrokerConnection):
 
     def __init__(self, inside: Inside) -> None:
         self.address, self._inside, self._number = ADDRESS, inside, 0
-        # test_redo_log.py also runs this module against 0.2.0, where the method has another name.
-        self._ranges = (getattr(self, "_look_around", None) or self._negotiate_versions)()
+        self._ranges = self._negotiate_versions()
 
     def _exchange(self, frames: Sequence[bytes], wait_s: float) -> list[bytes]:
         return [self._inside.exchange(frame) for frame in frames]

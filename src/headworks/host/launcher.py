@@ -33,7 +33,7 @@ STARTS_MAX = 3
 START_COUNT_RESET_S = 600.0  # the start count is reset after this long
 LOCK_S_MAX = 5.0  # the lock holder may be suspended
 REASON_LINES, REASON_BYTES = 5, 2000
-REDO_LOG, REDO_OFF = "metadata/@redo.gone", "runtime/broker/redo-off"
+REDO_LOG = "metadata/@redo.gone"
 REDO_GENERATION, REDO_BOOT_ID, REDO_FIRST_FRAME = slice(4, 12), slice(12, 28), slice(4096, 4104)
 WITHOUT_REDO_LOG = ("0.1.", "0.2.")  # prefixes of version names
 
@@ -156,7 +156,7 @@ def defect(directory: str, python: str) -> str:
 
 def needs_redo_replay(home: str) -> bool:
     """Whether the redo log may hold the only copy of some records. See `streams/log/recovery/redo_replay.py`."""
-    if os.path.exists(f"{home}/{REDO_OFF}") or not os.path.exists(f"{home}/{REDO_LOG}"):
+    if not os.path.exists(f"{home}/{REDO_LOG}"):
         return False
     with open(f"{home}/{REDO_LOG}", "rb") as log, open("/proc/sys/kernel/random/boot_id", encoding="ascii") as boot:
         head = log.read(REDO_FIRST_FRAME.stop)

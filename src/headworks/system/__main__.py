@@ -107,7 +107,6 @@ async def main(home: Path) -> None:
         with suppress(asyncio.CancelledError):
             await loop_task
         context.version.keep_launcher()
-        context.version.hand_over()
 
 
 async def rehearse(home: Path) -> None:

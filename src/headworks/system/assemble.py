@@ -74,7 +74,6 @@ async def assemble(home: Path, closing: AsyncExitStack) -> SystemContext:
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     close_to_others(home)
     version = OwnVersion(home)
-    version.guard_topics()
     store, lost = await store_repair.open_store_of(home)
     closing.push_async_callback(store.close)
     with suppress(OSError):  # disk full: clients get the PID from boot instead

@@ -177,7 +177,7 @@ def test_a_proved_version_with_a_broken_environment_is_skipped_and_reported(node
         ("0.1.0", "after a power cut", False),
         ("0.3.0", "after a power cut", True),
         ("0.20.0", "after a power cut", True),
-        *(("0.2.0", state, True) for state in ("same boot", "checkpointed", "suspended", "zeroed", "missing")),
+        *(("0.2.0", state, True) for state in ("same boot", "checkpointed", "zeroed", "missing")),
     ],
 )
 def test_a_fallback_that_would_discard_the_redo_log_is_refused(node, fallback, log_state, is_started):
@@ -194,12 +194,9 @@ def test_a_fallback_that_would_discard_the_redo_log_is_refused(node, fallback, l
     if log_state != "same boot":
         header = header._replace(boot_id=b"the earlier boot")
     content = header.encode().ljust(FRAMES_START, b"\0") + frame
-    for name in (Layout.REDO_LOG, Layout.BROKER_REDO_OFF):
-        (home / name).parent.mkdir(parents=True, exist_ok=True)
+    (home / Layout.REDO_LOG).parent.mkdir(parents=True, exist_ok=True)
     if log_state != "missing":
         (home / Layout.REDO_LOG).write_bytes(bytes(len(content)) if log_state == "zeroed" else content)
-    if log_state == "suspended":
-        (home / Layout.BROKER_REDO_OFF).touch()
     result = subprocess.run(launcher_argv(home), capture_output=True, text=True, check=False)
     assert (result.returncode, result.stdout) == ((0, "old\n") if is_started else (1, ""))
     assert ("would discard records" in result.stderr.strip().rpartition("\n")[2]) != is_started

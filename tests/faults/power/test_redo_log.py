@@ -1,9 +1,8 @@
-"""Acknowledged commits survive real power cuts, with the redo log and across a rollback to a version without it.
+"""Acknowledged commits survive real power cuts with the redo log.
 
 The long run: REDO_CUTS=50 pytest tests/faults/power/test_redo_log.py --timeout 0
 """
 
-import os
 import random
 import signal
 import sys
@@ -18,7 +17,7 @@ from headworks.streams.log.record_batch import Record
 from headworks.streams.log.redo_format import decode
 from headworks.streams.log.segment import path_of
 from support import platform_versions
-from support.commit_workload import POINTS, SUSPENDED, read_partition
+from support.commit_workload import POINTS, read_partition
 from support.inside import Inside
 from support.power_cuts import Machine, machine
 from support.racing_deletion import delete_before_next_fetch
@@ -35,18 +34,9 @@ def box() -> Iterator[Machine]:
         yield started
 
 
-@pytest.fixture(scope="module")
-def old(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The source directory of 0.2.0."""
-    folder = tmp_path_factory.mktemp("old") / "0.2.0"
-    if not platform_versions.earlier(folder, "bd649225"):
-        pytest.skip("this clone has no history")
-    return folder / "src"
-
-
-def run_workload(box: Machine, *point: str, code: Path | None = None, home: Path | None = None) -> None:
+def run_workload(box: Machine, *point: str, home: Path | None = None) -> None:
     command = sys.executable, "-m", "support.commit_workload", home or box.home, box.folder / "acks"
-    done = box.run(*command, *point, env={"PYTHONPATH": os.pathsep.join(map(str, filter(None, (code, TESTS))))})
+    done = box.run(*command, *point, env={"PYTHONPATH": str(TESTS)})
     assert done.code in (KILLED if point else {0}), f"{point}: {done.err}"
     assert "corrupt" not in done.err and "damaged" not in done.err, done.err
 
@@ -92,47 +82,3 @@ def test_a_backup_after_a_power_cut_is_complete_without_the_redo_log(box: Machin
     box.hw("restore", str(box.folder / "backup.tar"), env={"HEADWORKS_HOME": str(restored)}).good()
     assert not (restored / Layout.REDO_LOG).exists()
     run_workload(box, home=restored)
-
-
-def test_the_old_version_has_everything_after_a_stop_or_a_kill(box: Machine, old: Path) -> None:
-    cut_with_records_only_in_the_redo_log(box)
-    run_workload(box)
-    box.power_cycle()
-    run_workload(box, code=old)
-    run_workload(box, "commit", "1")
-    run_workload(box, code=old)
-    box.power_cycle()
-    run_workload(box)
-
-
-def test_the_old_version_has_everything_after_a_power_cut_while_the_log_is_suspended(box: Machine, old: Path) -> None:
-    run_workload(box, SUSPENDED, "0")
-    box.power_cycle()
-    run_workload(box, code=old)
-
-
-def test_a_rollback_after_a_power_cut_replays_first(box: Machine, old: Path) -> None:
-    cut_with_records_only_in_the_redo_log(box)
-    suspend = "import sys, pathlib; from headworks.streams.log.recovery.redo_replay import suspend"
-    box.run(sys.executable, "-c", f"{suspend}; suspend(pathlib.Path(sys.argv[1]))", box.home).good()
-    box.power_cycle()
-    run_workload(box, code=old)
-
-
-def test_nothing_is_replayed_after_the_old_version_has_written(box: Machine, old: Path) -> None:
-    def run(statement: str, **env: str) -> None:
-        start = "import sys, pathlib; from headworks.streams.log.log import Log"
-        record = "from headworks.streams.log.record_batch import Record"
-        code = f"{start}; {record}\nwith Log.open(pathlib.Path(sys.argv[1])) as log: {statement}"
-        box.run(sys.executable, "-c", code, box.home, env=env).good()
-
-    def segments() -> dict[Path, bytes]:
-        return {path: path.read_bytes() for path in (box.home / Layout.TOPICS).glob("*/*.log")}
-
-    cut_with_records_only_in_the_redo_log(box)
-    run("log.partition('rolled').write([Record(None, b'old')], now_ms=1)", PYTHONPATH=str(old))
-    box.power_cycle()
-    assert not (box.home / Layout.REDO_LOG).exists()
-    before = segments()
-    run("pass")
-    assert segments() == before

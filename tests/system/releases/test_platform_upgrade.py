@@ -17,7 +17,6 @@ from typing import Any
 import pytest
 
 from headworks import __version__
-from headworks.home import Layout
 from headworks.host.boot_process import hello
 from headworks.model.home_format import FORMAT
 from support import platform_versions as versions
@@ -208,7 +207,6 @@ def test_a_good_version_passes_its_trial(platform: Upgraded) -> None:
     assert platform.store_format() == FORMAT
     events = wait_for(lambda: _events(platform, "UpgradeDone"), "the event")
     assert events[0]["about"] == "headworks" and events[0]["data"]["release"] == "0.6.9"
-    wait_for(lambda: not (platform.here.home / Layout.BROKER_REDO_OFF).exists(), "the redo log to be resumed")
     assert 'headworks_version{version="0.6.9"} 1' in platform.here.hw("metrics").good().out
     assert "Headworks 0.6.9; home" in platform.here.hw("status").good().out
 

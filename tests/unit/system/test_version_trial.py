@@ -14,7 +14,6 @@ from headworks.host.platform_versions import Version, Versions, changed, create,
 from headworks.model.events import ConfigApplied
 from headworks.model.home_format import FORMAT
 from headworks.model.specs import PlatformSpec
-from headworks.streams.log.recovery.redo_replay import suspend
 from headworks.system.api.supervision.requests import committed
 from headworks.system.assemble import assemble
 from support.store import FORMAT_1, asynchronous
@@ -46,18 +45,24 @@ async def test_a_confirmed_version_upgrades_the_home_format(tmp_path: Path) -> N
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv(launcher.VARIABLE, "2")
         home_of_format_1(tmp_path, "good")
-        suspend(tmp_path)
         async with AsyncExitStack() as parts:
             context = await assemble(tmp_path, parts)
             assert not context.version.on_trial and context.store.limits.format == FORMAT
-            installed = tmp_path / Layout.PLATFORM_VERSIONS / "launcher.py"
-            assert installed.read_bytes() == Path(launcher.__file__).read_bytes()
-            context.version.hand_over()
-            assert not (tmp_path / Layout.BROKER_REDO_OFF).exists()
-            with changed(tmp_path) as record:
-                record["versions"][0]["number"] = record["current"] = 1
-            context.version.hand_over()
-            assert (tmp_path / Layout.BROKER_REDO_OFF).exists()
+
+
+@asynchronous
+async def test_a_confirmed_version_installs_its_launcher(tmp_path: Path) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv(launcher.VARIABLE, "2")
+        home_of_format_1(tmp_path, "good")
+        install_boot(tmp_path, ["true"], {})
+        with changed(tmp_path) as record:
+            record["versions"][0]["healthy_for_s"] = 0.0
+        async with AsyncExitStack() as parts:
+            context = await assemble(tmp_path, parts)
+            await context.version.follow(context.controller, context.boot_connection, FORMAT)
+    installed = tmp_path / Layout.PLATFORM_VERSIONS / "launcher.py"
+    assert installed.read_bytes() == Path(launcher.__file__).read_bytes()
 
 
 def test_a_concurrent_upgrade_is_refused(tmp_path: Path) -> None:

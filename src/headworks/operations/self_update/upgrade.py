@@ -46,7 +46,6 @@ from headworks.operations.self_update.packages import extras_of, inspect_python,
 from headworks.operations.self_update.rehearsal import READY_TIMEOUT_S, rehearse, rejected_settings
 from headworks.operations.self_update.upgrade_notes import notes_of
 from headworks.store.sqlite.backup import format_of
-from headworks.streams.log.recovery import redo_replay
 
 POLL_INTERVAL_S = 0.2
 MIGRATION_TIMEOUT_S = 30.0  # how long to wait for the format migration after the trial
@@ -191,7 +190,6 @@ def roll_back(report: Reporter, home: Path, name: str | None, options: UpdateOpt
     if options.only_plan:
         return plan
     new = msgspec.structs.replace(chosen, state="trial", healthy_for_s=0.0, starts=0, started_at=0.0, ended_at=None)
-    redo_replay.suspend(home)  # an older version may not support the redo log
     switch(home, new)
     _restart(home)
     return _follow(report, home, plan, new, options)
@@ -288,7 +286,6 @@ def _begin(home: Path, versions: Versions, running: Version, new: Version) -> No
         path = saved_env(home).get("PATH", "")
         shared = not is_made_for_us(python.prefix, python.base_prefix, python.packages, path)
         create(home, running, os.path.dirname(running.python) if shared else "")
-    redo_replay.suspend(home)
     switch(home, new)
     _restart(home)
 

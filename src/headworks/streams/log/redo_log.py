@@ -4,8 +4,8 @@ Syncing a segment that has grown also commits the file system's journal, which w
 This file never grows, so its sync writes one block. Records still go to their segments first; a commit copies them from
 there. When the file is full, a *checkpoint* syncs those segments and starts a new generation.
 
-The log is optional. Without space for it, or while it is suspended for a change of version, segments are synced
-directly. Thread-safe; its lock is taken before that of a partition.
+The log is optional. Without space for it, segments are synced directly. Thread-safe; its lock is taken before that of a
+partition.
 
 The format: `redo_format.py`. After a crash: `recovery/redo_replay.py`. The caller: `sync_threads.py`.
 """
@@ -36,7 +36,6 @@ class RedoLog:
 
     def __init__(self, home: Path) -> None:
         self._home, self._path = home, home / Layout.REDO_LOG
-        self._off_path = str(home / Layout.BROKER_REDO_OFF)
         self.lock = threading.RLock()
         self.is_on = False
         self._fd, self._header = -1, new_header(home)
@@ -60,7 +59,7 @@ class RedoLog:
         except OSError:  # the partitions report a missing directory
             return
         size_bytes = min(SIZE_BYTES_MAX, space.total_bytes // DISK_DIVISOR // BLOCK_BYTES * BLOCK_BYTES)
-        is_wanted = size_bytes >= SIZE_BYTES_MIN and not space.is_low and not os.path.exists(self._off_path)
+        is_wanted = size_bytes >= SIZE_BYTES_MIN and not space.is_low
         is_usable = self._size_bytes >= size_bytes and self._path.exists()
         stays_on = is_wanted and self.is_on and is_usable
         stays_off = not is_wanted and not self.is_on and not self._logged
@@ -114,9 +113,6 @@ class RedoLog:
                 if not self._append(ends):
                     for disk in ends:
                         disk.sync()
-            if os.path.exists(self._off_path):  # checked last: see `suspend`
-                self.is_on = False
-                self.checkpoint()
             return ends
 
     def _append(self, ends: dict[PartitionSync, LogEnd]) -> bool:

@@ -2,7 +2,7 @@
 
 The launcher starts such a version at most three times (`host/launcher.py`), recording each attempt in advance. This
 process records success once it has been ready for long enough. Until then it leaves the home's format unchanged
-(`model/home_format.py`) and suspends the broker's redo log, so that the previous version can take over at any time.
+(`model/home_format.py`), so that the previous version can take over at any time.
 
 Called by `__main__.py`, and by `api/monitoring/platform.py` when a command from another installation has changed boot's
 settings.
@@ -26,7 +26,6 @@ from headworks.model.events import HistoryEvent
 from headworks.model.health.conditions import Condition
 from headworks.model.home_format import FORMAT
 from headworks.model.releases.releases import OF_PLATFORM
-from headworks.streams.log.recovery import redo_replay
 from headworks.system.boot.connection import BootConnection
 from headworks.system.loop.controller import Controller
 
@@ -43,29 +42,12 @@ class OwnVersion:
         self.on_trial = is_current and self._own_version is not None and self._own_version.state == "trial"
         self._settings_at = 0
 
-    def guard_topics(self) -> None:
-        """Suspend the redo log during a trial: after a power cut, the launcher may start a version without one."""
-        if self.on_trial:
-            redo_replay.suspend(self._home)
-        else:
-            self._resume_redo_log()
-
-    def _resume_redo_log(self) -> None:
-        """The launcher that an older `hw` has installed could fall back to a version that discards the log."""
+    def _renew_launcher(self) -> None:
+        """Replace the launcher that the `hw` of the previous version has installed."""
         try:
-            if self.number and self._has_passed():
-                platform_versions.install_launcher(self._home)
+            platform_versions.install_launcher(self._home)
         except OSError as error:
             log(f"cannot update the launcher: {error.strerror}")
-        else:
-            redo_replay.resume(self._home)
-
-    def hand_over(self) -> None:
-        """Suspend the redo log if another version starts next. The `hw` that switched may be too old to do so."""
-        with suppress(OSError, Error):
-            versions = platform_versions.versions_of(self._home)
-            if versions is not None and versions.current != self.number:
-                redo_replay.suspend(self._home)
 
     def keep_launcher(self) -> None:
         """Restore the launcher in boot's settings if an older installation has replaced it. Usually costs one stat."""
@@ -96,8 +78,8 @@ class OwnVersion:
         controller.die("before_proof")
         if self.on_trial and await asyncio.to_thread(platform_versions.prove, self._home, self.number):
             controller.die("after_proof")
-        if self.on_trial and self._has_passed():  # also if `hw self-update` has recorded that
-            await asyncio.to_thread(self._resume_redo_log)
+        if self._has_passed():  # also if `hw self-update` has recorded that
+            await asyncio.to_thread(self._renew_launcher)
         await asyncio.to_thread(self._report_versions, controller)
         await asyncio.to_thread(renew_code, self._home)
         with suppress(Error):  # boot is unavailable; left to the next system process

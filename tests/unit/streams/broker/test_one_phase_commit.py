@@ -23,7 +23,6 @@ from headworks.streams.log.partition_sync import PartitionSync
 from headworks.streams.log.record_batch import Record
 from headworks.streams.log.recovery.inventory import POINT_NAME
 from headworks.streams.log.recovery.recovery_point import decode_point
-from headworks.streams.log.recovery.redo_replay import suspend
 from headworks.streams.log.segment import ActiveSegment
 from support.inside import Inside
 from support.sizes import FIRST_SEED, size
@@ -48,9 +47,9 @@ def nothing_in_the_background(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(params=["redo log", "segments"])
-def home(tmp_path: Path, request: pytest.FixtureRequest) -> Path:
+def home(tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Path:
     if request.param == "segments":
-        suspend(tmp_path / "home")
+        monkeypatch.setattr(redo_log, "SIZE_BYTES_MAX", 0)
     with Inside(tmp_path / "home") as inside, inside.cluster(0.0) as client:
         client.create_topic("in", 1, {})
         client.create_topic("out", 2, {})

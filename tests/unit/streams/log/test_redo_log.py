@@ -19,7 +19,6 @@ from headworks.streams.log.log import Log
 from headworks.streams.log.partition import Partition
 from headworks.streams.log.partition_sync import TAIL_BYTES_MAX
 from headworks.streams.log.recovery.inventory import POINT_NAME, STATE_NAME, Inventory
-from headworks.streams.log.recovery.redo_replay import resume, suspend
 from headworks.streams.log.redo_format import FRAMES_START, Extent, RedoHeader, decode, encode_frame
 from headworks.streams.log.segment import path_of
 from support.disks import fill, mounted
@@ -204,17 +203,6 @@ def test_a_corrupt_header_is_reported_once(owner: Owner, tmp_path: Path) -> None
     assert recovered(home) == {"a": ["0"], "b": ["0"]}
 
 
-def test_a_suspended_log_stays_empty_until_it_is_resumed(owner: Owner) -> None:
-    owner.write(a="1")
-    suspend(owner.home)
-    owner.write(b="1")
-    assert (owner.logged, owner.partition("a").segments_end, owner.partition("b").segments_end) == ([], 2, 2)
-    resume(owner.home)
-    owner.log.maintain(NOW_MS)
-    owner.write(a="2")
-    assert owner.logged == ["a-0"]
-
-
 def test_a_log_that_cannot_be_overwritten_is_bypassed(
     owner: Owner, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -243,7 +231,7 @@ def test_a_failed_checkpoint_keeps_the_log(tmp_path: Path, monkeypatch: pytest.M
         with monkeypatch.context() as patch, pytest.raises(Unavailable):
             patch.setattr(os, "fdatasync", failing)
             owner.partition("a").flush()
-        suspend(tmp_path)
+        monkeypatch.setattr(redo_log, "SIZE_BYTES_MAX", 0)  # turns the log off
         owner.log.maintain(NOW_MS)
         with pytest.raises(Unavailable, match="cannot sync the log"):
             owner.log.advance()

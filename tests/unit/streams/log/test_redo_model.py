@@ -16,7 +16,7 @@ from headworks.streams.log.partition import Partition
 from headworks.streams.log.partition_sync import TAIL_BYTES_MAX
 from headworks.streams.log.recovery import redo_replay
 from headworks.streams.log.recovery.inventory import POINT_NAME, Inventory
-from headworks.streams.log.recovery.redo_replay import needs_replay, recover, replay, resume, suspend
+from headworks.streams.log.recovery.redo_replay import needs_replay, recover, replay
 from headworks.streams.log.segment import path_of
 from support.log_batches import NOW_MS, values
 from support.volatile_disk import VolatileDisk, skipped_syncs, volatile_disk
@@ -151,31 +151,6 @@ def test_a_recreated_topic_inherits_no_frames(scenario: Scenario) -> None:
     scenario.restart_and_check(scenario.cut_power())
 
 
-@pytest.mark.parametrize("was_power_cut", [False, True])
-def test_segments_are_complete_without_a_suspended_log(scenario: Scenario, was_power_cut: bool) -> None:
-    scenario.produce("ab")
-    home = scenario.cut_power() if was_power_cut else scenario.log.home
-    suspend(home)
-    suspend(home)  # idempotent
-    if not was_power_cut:
-        scenario.produce("c")
-    home = scenario.disk.cut_power(home)
-    (home / Layout.REDO_LOG).unlink()  # as version 0.2.0 does
-    scenario.restart_and_check(home)
-    assert not scenario.log.redo.is_on
-    resume(home)
-    scenario.log.redo.refresh()
-    assert scenario.log.redo.is_on
-
-
-def test_suspending_syncs_the_segments_of_an_idle_broker(scenario: Scenario) -> None:
-    scenario.produce("ab")
-    suspend(scenario.log.home)
-    home = scenario.cut_power()
-    (home / Layout.REDO_LOG).unlink()
-    scenario.restart_and_check(home)
-
-
 def test_a_deleted_log_is_replaced(scenario: Scenario) -> None:
     scenario.produce("a")
     (scenario.log.home / Layout.REDO_LOG).unlink()
@@ -307,12 +282,6 @@ def test_replay_makes_the_last_frame_of_a_killed_broker_durable(scenario: Scenar
     assert scenario.disk.synced_content(path) == path.read_bytes()
 
 
-def test_a_commit_turns_a_suspended_log_off(scenario: Scenario) -> None:
-    suspend(scenario.log.home)
-    scenario.produce("a")
-    assert not scenario.log.redo.is_on
-
-
 def test_a_home_that_was_never_restored_has_the_checksum_zero(tmp_path: Path) -> None:
     """With another value, replay would ignore the logs of released versions."""
     assert redo_replay.new_header(tmp_path).restore == 0
@@ -336,11 +305,13 @@ def test_segments_are_synced_directly_if_the_log_cannot_be_created(scenario: Sce
     scenario.restart_and_check(scenario.cut_power())
 
 
-def test_a_refresh_makes_a_checkpoint_only_after_a_suspension(scenario: Scenario) -> None:
+def test_a_refresh_makes_a_checkpoint_only_to_turn_the_log_off(
+    scenario: Scenario, monkeypatch: pytest.MonkeyPatch
+) -> None:
     scenario.produce("a")
     scenario.log.redo.refresh()
     assert scenario.partition("a").segments_end == 1
-    suspend(scenario.log.home)
+    monkeypatch.setattr(redo_log, "SIZE_BYTES_MAX", 0)
     scenario.log.redo.refresh()
     assert scenario.partition("a").segments_end == 2
     assert not scenario.log.redo.is_on

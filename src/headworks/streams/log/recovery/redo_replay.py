@@ -2,9 +2,6 @@
 
 Replay is idempotent and creates no files, because the log only refers to segments that exist durably. The broker
 replays when it starts. Programs that need complete segments without a broker call `recover`.
-
-Version 0.2.0 predates the log. It removes the file when it starts (see `Layout.REDO_LOG`), so nothing is replayed over
-its data. It would also lose records that only the log holds, so `suspend` turns the log off before a version change.
 """
 
 import os
@@ -78,24 +75,6 @@ def recover(home: Path) -> None:
         time.sleep(POLL_S)
 
 
-def suspend(home: Path) -> None:
-    """Make the segments durable by themselves, and keep them so until `resume`.
-
-    A running broker looks for the flag at the end of each commit, so this sync covers every commit that missed it.
-    """
-    (home / Layout.BROKER_FOLDER).mkdir(mode=0o700, parents=True, exist_ok=True)
-    (home / Layout.BROKER_REDO_OFF).touch()
-    files.sync(home / Layout.BROKER_FOLDER)
-    recover(home)
-    if (home / Layout.REDO_LOG).exists():
-        files.sync_file_system(home / Layout.TOPICS)
-
-
-def resume(home: Path) -> None:
-    """Let the broker use the log again, from its next round of maintenance."""
-    files.remove(home / Layout.BROKER_REDO_OFF)
-
-
 def replay(home: Path) -> str:
     """Write the log's extents to their segments, durably. Returns a description of the damage, if the log has any.
 
@@ -108,7 +87,7 @@ def replay(home: Path) -> str:
         files.sync(path)  # a killed broker may have left its last frame in the page cache
         data = path.read_bytes()
         if (header := decode_header(data)) and header.restore != _restore_checksum(home):
-            return ""  # from a backup by an older `hw`, which copied it later than the segments
+            return ""  # restored from a backup that includes it, with a later state than the segments
         content = decode(data)
         try:
             _restore_all(home, content)
