@@ -106,7 +106,8 @@ class ModelCluster:
         coming: dict[str, Here] = {}
         for unit, number in sorted(node.instances() - node.ready(self.step)):
             coming[unit] = (*(coming.get(unit) or ()), number) if number else None
-        app = AppReport(node.release, "upgrading" if node.busy else "runs", node.tried, node.failed, coming)
+        state = "upgrading" if node.busy else "runs"
+        app = AppReport(node.release, state, node.tried, node.failed, coming, units=dict(node.runs))
         request = self.cluster.wanted.get("a")
         cannot = {"a": dict.fromkeys(self.unbuildable, (request.request if request else "", "cannot build it"))}
         cannot["a"] |= {number: (LATER, reason) for number, reason in (self.delayed | node.delayed).items()}

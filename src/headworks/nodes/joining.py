@@ -113,8 +113,9 @@ def authority_of(invitation: Invitation, timeout_s: float = REQUEST_TIMEOUT_S) -
 
 def request_join(invitation: Invitation, authority: str, **fields: Any) -> dict[str, Any]:
     """Send a join request, and return the response or raise its error."""
-    common = {"token": invitation.token.hex(), "machine": _machine_id(), "reached": invitation.address}
-    message = http_client.request("POST", NODES_PATH, json.dumps({**common, "knows_edges": True, **fields}).encode())
+    common: dict[str, Any] = {"token": invitation.token.hex(), "machine": _machine_id(), "reached": invitation.address}
+    common["knows_edges"] = True  # required by a server of 0.6.0 in a cluster with edge nodes
+    message = http_client.request("POST", NODES_PATH, json.dumps(common | fields).encode())
     first = Peer(invitation.node, invitation.address)
     status, received = exchange(client_context(authority), invitation.platform, first, message, REQUEST_TIMEOUT_S)
     try:

@@ -41,7 +41,7 @@ class LinkSettings(msgspec.Struct, frozen=True):
     members: dict[str, str] = {}
     users: frozenset[int] = frozenset()
     is_closed: bool = False
-    edges: dict[str, BrokerUser] = {}  # by serial number; separate from `members`, whom an older link trusts fully
+    edges: dict[str, BrokerUser] = {}  # by serial number; unlike `members`, they are restricted
 
 
 def offers_topic_protocol(greeting: bytes) -> bool:

@@ -166,7 +166,7 @@ class TopicLink:
         if is_edge:
             if client.is_guest:
                 return await _refuse(writer, "on an edge node, only the platform and its units may use shared topics")
-            client = NodeClient(client.address, is_guest=True, must_log_in=True, edge=edge)  # an older broker refuses
+            client = NodeClient(client.address, is_guest=True, must_log_in=True, edge=edge)
         ours, theirs = socket.socketpair()
         with theirs:
             try:

@@ -33,7 +33,7 @@ class HostedKafka(msgspec.Struct, frozen=True):
     ports: tuple[int, ...]
     revision: int = 0
     former_ids: dict[str, str] = {}  # the embedded ids of the cluster and its topics, by their ids in Kafka
-    node: str = ""  # that stored them; earlier versions require this field in all entries below `/topics`
+    node: str = ""  # that stored them; 0.6.0 requires this field in all entries below `/topics`
     generation: int = 0  # the number of earlier migrations
     ended: bool = False  # only in the cluster store: the cluster has returned to embedded topics
 

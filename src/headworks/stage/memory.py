@@ -28,7 +28,7 @@ def recall(key: str) -> str:
             return facts.known[key]
     try:
         return str(json.loads(call(endpoint, "GET", PATH))["entries"].get(key, ""))
-    except NotFound:  # the system process is older, or the stage was removed
+    except NotFound:  # the stage was removed
         return ""
 
 

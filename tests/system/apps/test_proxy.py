@@ -6,7 +6,6 @@ import re
 import signal
 import socket
 import ssl
-import subprocess
 import sys
 import threading
 from collections import Counter
@@ -19,7 +18,6 @@ from pathlib import Path
 import pytest
 
 from headworks.home import Layout
-from support import platform_versions as versions
 from support.certificates import self_signed
 from support.cli import SLEEPER, Done, Site, site
 from support.conda import channel
@@ -263,28 +261,6 @@ def test_late_and_large_request_bodies_keep_the_connection_open(here: Site) -> N
             assert connection.getresponse().read() == b"v1"
         connection.request("POST", "/", headers={"Content-Length": str(2**30)})
         assert connection.getresponse().status == 413
-
-
-@pytest.mark.slow
-def test_the_proxy_of_0_2_0_loses_no_request_during_a_self_update(here: Site, tmp_path: Path) -> None:
-    if not versions.earlier(tmp_path / "earlier", "bd649225"):
-        pytest.skip("a shallow clone does not have the earlier commit")
-    versions.present(tmp_path / "present")
-    old_python = versions.install(versions.build(tmp_path / "earlier", "0.2.0", tmp_path), tmp_path / "old")
-    new_wheel = versions.build(tmp_path / "present", "0.2.99", tmp_path)
-    write_programs(here.folder, "v1")
-    here.write(web(port := free_port()))
-    up = [old_python, "-c", "from headworks.cli.main import run; run()", "up", here.folder, "--wait"]
-    subprocess.run(up, env=here.environment(), cwd=here.folder, check=True)
-    edge, pid = here.home / Layout.PROXY_FOLDER / "edge/nginx.conf", here.units()["web"]["pid"]
-    old_configuration = edge.read_text()
-    with load(port, "v1"):
-        offline = {"PIP_INDEX_URL": f"http://127.0.0.1:{free_port()}", "PIP_RETRIES": "0", "PIP_NO_COMPILE": "0"}
-        here.hw("self-update", str(new_wheel), "--healthy-for", "0", env=offline).good()
-        wait_for(lambda: "POST" in here.hw("logs", "web-requests").out, "the new router")
-        assert here.units()["web"]["pid"] == pid and edge.read_text() == old_configuration
-    wait_for(lambda: edge.read_text() != old_configuration, "the edge to be updated once it is idle")
-    assert get(port) == "v1"
 
 
 def test_the_console_is_served_over_https(here: Site) -> None:

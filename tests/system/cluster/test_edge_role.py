@@ -17,7 +17,7 @@ from headworks.streams.client.interface import Move
 from headworks.streams.log.record_batch import Record
 from headworks.system.api.endpoints import endpoints
 from support.cli import Site
-from support.edge_nodes import deploy, is_closed, open_topic_link, peer_of, request, with_store
+from support.edge_nodes import deploy, is_closed, open_topic_link, request, with_store
 from support.etcd import etcd_cluster
 from support.machines import machines
 from support.node_topics import values
@@ -151,21 +151,6 @@ def test_the_broker_permits_only_declared_topics_and_own_positions(cluster: list
             with pytest.raises(Denied):
                 attempt()
     assert values(a, "commands") == values(a, "alarms.box") == ["1"]
-
-
-def test_older_versions_and_edge_nodes_exclude_each_other(cluster: list[Site]) -> None:
-    a = cluster[0]
-    server, edge = (invitation.read(a.hw("node", "invite", "--json", *role).json["word"]) for role in ((), ["--edge"]))
-    authority = joining.authority_of(server)
-    for token in (server, edge):
-        with pytest.raises(Error, match="does not support edge nodes"):
-            joining.request_join(token, authority, name="old", check=True, knows_edges=False)
-    record = json.dumps({"address": peer_of(a).address, "serial": "1", "joined_at": 0}).encode()  # as 0.1.0 writes it
-    with_store(cluster[1], a, lambda store: store.put("/node/old", record))
-    assert "0.1.0 on old cannot restrict" in a.hw("node", "invite", "--edge").err
-    with pytest.raises(Error, match="on old cannot restrict"):
-        joining.request_join(edge, authority, name="new", check=True)
-    a.hw("node", "rm", "old").good()
 
 
 @pytest.mark.slow

@@ -99,13 +99,13 @@ def test_the_app_that_serves_the_store_cannot_be_stopped_or_removed(cluster: Clu
 
 
 def test_a_local_unhold_recovers_a_store_that_was_stopped_anyway(cluster: Cluster) -> None:
-    async def stop_app_like_an_older_node() -> None:
+    async def stop_app_without_the_guard() -> None:
         store = await open_cluster(cluster.address, "/headworks/test")
         with suppress(Unavailable):  # etcd may stop before it responds
             await store.put("/app/coord/hold", encode(Hold("r-old", True, "ann", time.time())))
         await store.close()
 
-    asyncio.run(stop_app_like_an_older_node())
+    asyncio.run(stop_app_without_the_guard())
     cluster.edge.until("etcd", "inactive")
     cluster.edge.hw("unhold", "coord/etcd@edge").good()
     pid = cluster.edge.until("etcd", "ready")["pid"]

@@ -15,7 +15,7 @@ import pytest
 from headworks.home import Layout
 from headworks.model.health.conditions import ConditionRegistry
 from headworks.model.specs import Publish
-from headworks.model.state import Instance, State, Status
+from headworks.model.state import Instance, Status
 from headworks.nodes.published import Neighbour, Ports, configuration
 from headworks.system.cluster.ports.nginx_control import NginxControl
 from headworks.system.cluster.ports.published_ports import _is_ready, reachable, reporting_errors
@@ -155,8 +155,8 @@ def test_an_instance_that_has_ended_is_served_only_while_it_starts_again(status:
 def test_a_missed_heartbeat_removes_all_routes_except_those_to_quorum_members() -> None:
     member, shared = {"main/kafka:9093": Publish(9093, member=True)}, {"a/db:7000": Publish(7000, member=True)}
     by_node = {"late": {**member, **shared, "a/web": Publish(80)}, "up": shared}
-    assert reachable(by_node, {"late"}, State()) == {"late": member, "up": shared}
-    assert reachable(by_node, set(), State()) == by_node
+    assert reachable(by_node, {"late"}) == {"late": member, "up": shared}
+    assert reachable(by_node, set()) == by_node
 
 
 def test_a_start_waits_until_nginx_has_released_its_port(tmp_path: Path) -> None:

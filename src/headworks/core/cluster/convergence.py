@@ -63,7 +63,7 @@ def node_releases(cluster: Cluster, app: str) -> dict[str, NodeRelease]:
         error = _error(cluster, app, node) if is_up else ""
         if cluster.share(node, app) is not None or (is_up and number) or error:
             name = _release_name(cluster, app, number) if number else None
-            instances = instance_names(_reported_units(cluster, app, node))
+            instances = instance_names(cluster.reported_units(node, app))
             nodes[node] = NodeRelease(name, number or None, instances, is_up, error)
     return nodes
 
@@ -76,7 +76,7 @@ def missing_instances(cluster: Cluster, app: str) -> Iterator[MissingInstance]:
         return
     if current.alone and state.rollout is not None:
         return  # its node runs it as a local app, and may not report it yet
-    reported = _by_unit({node: _reported_units(cluster, app, node) for node in cluster.nodes if cluster.lives(node)})
+    reported = _by_unit({node: cluster.reported_units(node, app) for node in cluster.nodes if cluster.lives(node)})
     assigned = _by_unit({node: assignment.units for node in cluster.nodes if (assignment := cluster.share(node, app))})
     for name in sorted(current.units.keys() & goal.units.keys()):
         unit, actual, desired = current.units[name], reported.get(name, {}), assigned.get(name, {})
@@ -135,13 +135,13 @@ def _doubled_fault(cluster: Cluster, app: str, node: str) -> Condition | None:
     if current is None or goal is None or (state.hold is not None and state.hold.held):
         return None
     names, hosts = [], set[str]()
-    for name, numbers in _reported_units(cluster, app, node).items():
+    for name, numbers in cluster.reported_units(node, app).items():
         if name not in current.units or name not in goal.units or goal.units[name].kind != "service":
             continue
         staying = staying_instances(numbers, assignment.units.get(name, ()) if assignment is not None else ())
         for number in () if staying == numbers else sorted(set(numbers or (0,)) - set(staying or ())):
             others = (other for other in cluster.nodes if other != node and cluster.lives(other))
-            reported = {other: _reported_units(cluster, app, other).get(name, ()) for other in others}
+            reported = {other: cluster.reported_units(other, app).get(name, ()) for other in others}
             if host := _hosting_node(reported, number):
                 names.append(f"{name}.{number}" if number else name)
                 hosts.add(host)
@@ -240,14 +240,6 @@ def _fix_hint(cluster: Cluster, app: str, node: str) -> str:
         return f"Fix the cause on {node}; the node retries automatically."
     retry = f"Fix the cause on {node}, then run `hw upgrade {app} {_release_name(cluster, app, current)}`."
     return f"{retry} If the release is at fault, run `hw rollback {app}`."
-
-
-def _reported_units(cluster: Cluster, app: str, node: str) -> Units:
-    report, assignment = cluster.report(node, app), cluster.share(node, app)
-    if report.units is not None:
-        return report.units
-    # older nodes report only their release
-    return assignment.units if assignment is not None and report.release else {}
 
 
 def _required_nodes(cluster: Cluster, app: str, unit: PlacedUnit, assigned: Mapping[str, Here]) -> set[str]:

@@ -12,7 +12,7 @@ from itertools import filterfalse
 from msgspec.structs import replace
 
 from headworks.core.cluster.own_assignment import to_prepare
-from headworks.core.cluster.view import EMPTY_REPORT, Cluster
+from headworks.core.cluster.view import Cluster
 from headworks.model.cluster.assignments import UNPREPARED, ClusterApp, NodeRollout
 
 NAMED_MAX = 5
@@ -68,8 +68,7 @@ def with_pending(cluster: Cluster, name: str, app: ClusterApp, targets: Collecti
     ended, pending = app.ended[-1], []
     edges = {node for node, member in cluster.nodes.items() if member.edge}
     servers = cluster.nodes.keys() - edges
-    has_old_server = not all(cluster.reports.get(node, EMPTY_REPORT).has_trials for node in servers)  # see `Ended`
-    for node in sorted(filterfalse(cluster.lives, edges if has_old_server else edges | (servers & set(targets)))):
+    for node in sorted(filterfalse(cluster.lives, edges | (servers & set(targets)))):
         report = cluster.report(node, name)
         if app.hold is not None and app.hold.request == ended.request:
             is_applied = cluster.share(node, name) is None or report.held == app.hold.held

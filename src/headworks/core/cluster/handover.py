@@ -152,18 +152,13 @@ class Handover:
         if before.release == assignment.release and not self._has_applied(node, app, assignment):
             untested = assignment.units.keys() & set(before.came_untested)
             verified = assignment.units.keys() & set(before.came_verified)
-        if not (arriving or untested or verified) or not self._may_read_verdicts(node):
+        if not (arriving or untested or verified):
             return assignment
         if arriving:
             untested_elsewhere, verified_elsewhere = self._verdicts_on(app, assignment.release)
             untested |= arriving & untested_elsewhere
             verified |= arriving & verified_elsewhere - untested
         return replace(assignment, came_untested=tuple(sorted(untested)), came_verified=tuple(sorted(verified)))
-
-    def _may_read_verdicts(self, node: str) -> bool:
-        """Whether this node and all servers accept these fields in its assignment."""
-        readers = (name for name, member in self.cluster.nodes.items() if name == node or not member.edge)
-        return all(self.cluster.reports.get(name, EMPTY_REPORT).has_trials for name in readers)
 
     def _verdicts_on(self, app: str, release: int) -> tuple[set[str], set[str]]:
         """The units of a release that are untested on some node, and those that are verified on some node."""

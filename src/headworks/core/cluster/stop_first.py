@@ -68,8 +68,7 @@ def _may_run(cluster: Cluster, node: str, app: str, unit: str, numbers: Here) ->
         number = number_of(instance)
         if unit_of(instance) == f"{app}/{unit}" and overlaps(numbers, None if number is None else (number,)):
             return True
-    if report.units is None or not report.release:
-        # An older version lists no units. A node whose first release has failed lists the exiting ones only once it has
-        # the assignment that removes them.
+    if not report.release:
+        # After a failed first release, a node lists the exiting instances only once its assignment removes them.
         return app in cluster.reports.get(node, EMPTY_REPORT).apps and not cluster.has_assignment(node)
-    return overlaps(numbers, report.units.get(unit, ()))
+    return overlaps(numbers, cluster.reported_units(node, app).get(unit, ()))

@@ -12,6 +12,7 @@ from headworks.model.cluster.assignments import (
     Hold,
     NodeAssignment,
     NodeReport,
+    Units,
     Wanted,
 )
 from headworks.model.cluster.placement import Node
@@ -50,6 +51,10 @@ class Cluster(Struct, frozen=True):
         """A node's last report for an app."""
         return self.reports.get(node, EMPTY_REPORT).apps.get(app, AppReport())
 
+    def reported_units(self, node: str, app: str) -> Units:
+        """The instances of an app that a node supervises, according to its last report."""
+        return self.report(node, app).units or {}
+
     def has_prepared(self, node: str, app: str, number: int) -> bool:
         """Whether a node runs a release, or could start it at once."""
         return (
@@ -68,7 +73,7 @@ class Cluster(Struct, frozen=True):
 
     def verified_units(self, app: str, number: int) -> set[str]:
         """The units of a release that have no smoke test left to pass on some node, according to its last report."""
-        reports = (self.report(node, app) for node, report in self.reports.items() if report.has_trials)
+        reports = (self.report(node, app) for node in self.reports)
         current = (report for report in reports if report.release == number)
         return {unit for report in current for unit in report.units or () if unit not in report.untested}
 

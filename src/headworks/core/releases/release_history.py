@@ -3,8 +3,7 @@
 The history is a stack with the current release on top. A deployment pushes its release, a rollback pops down to its
 target, and a failed deployment changes nothing. Release numbers only give the order of creation.
 
-A single-node app stores the stack in `Deployment.earlier`. For a cluster app it is replayed from `ClusterApp.ended`,
-which leaders of every version write; older nodes would reject an additional field.
+A single-node app stores the stack in `Deployment.earlier`. For a cluster app it is replayed from `ClusterApp.ended`.
 """
 
 from collections.abc import Iterable, Mapping, Sequence

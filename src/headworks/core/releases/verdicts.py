@@ -5,7 +5,7 @@
 
 A service with smoke tests that does not run during the deployment stays untested until its first run (`Trial`). Its
 failure then rejects the whole release, including the units that are already verified. A manual rollback rejects
-nothing. Releases that Headworks 0.5.0 or earlier deployed have no trials, and count as verified.
+nothing. A stored release without trials counts as verified.
 """
 
 from collections.abc import Mapping

@@ -34,7 +34,7 @@ EARLIER_MAX = 32  # assignments that a node may miss around a failover of the st
 BY = "the platform"  # the requester of changes that follow from an assignment
 LATER = "later"  # replaces the request ID in `NodeReport.cannot` if the node will retry
 UNPREPARED = "(release not prepared)"  # ends `Ended.pending` unless all its nodes are offline
-STAGE_MARK = "stage:"  # begins `PlacedUnit.run`, which older nodes only compare; they would reject a new field
+STAGE_MARK = "stage:"  # begins `PlacedUnit.run`, because that struct rejects unknown fields
 Units = Mapping[str, Here]  # the selected instances, by unit name within the app
 
 
@@ -81,7 +81,7 @@ class PlacedUnit(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=
 
     @property
     def is_stage(self) -> bool:
-        """False for the stages of a release that a version before 0.6.0 has deployed."""
+        """False for a stage whose stored release lacks the mark."""
         return self.run.startswith(STAGE_MARK)
 
     @property
@@ -101,9 +101,7 @@ class PlacedUnit(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=
 
     @property
     def migration(self) -> int | None:
-        """The sequence number of a release task that other units follow. It is a suffix of `run`, which older nodes
-        only compare; they would reject a new field.
-        """
+        """The sequence number of a release task that other units follow. It is stored as a suffix of `run`."""
         sequence = self.run.partition("@")[2]
         return int(sequence) if sequence.isdecimal() else None
 
@@ -198,7 +196,7 @@ class Ended(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True)
     text: str = ""
     nodes: int = 0  # that activated it
     has_place: bool = True
-    pending: str = ""  # the skipped nodes; 0.1.0 rejects this field, but is never in a cluster with edge nodes
+    pending: str = ""  # the skipped nodes
 
 
 class ClusterApp(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -225,7 +223,7 @@ class AppAssignment(Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     tests. `leaving` records, for the next leader, the instances that are moving to another node. `came_held`,
     `came_stopped` and `came_started` list those that were held, stopped or started on their previous node.
     `came_untested` lists the units that have not passed this release's smoke tests there, and `came_verified` those
-    that have. These two are set only if every node that reads them `has_trials`.
+    that have.
     """
 
     release: int
@@ -289,7 +287,7 @@ class AppReport(Struct, frozen=True, omit_defaults=True):
     * `on_hold`, `stopped`: instances that an operator has held or stopped.
     * `stopped_until`: when a stopped instance's window closes (wall clock). It starts in the next window.
     * `started`: services that run only because an operator or an event started them.
-    * `units`: the instances that the node supervises; None from older versions.
+    * `units`: the instances that the node supervises; None if it has not reported on the app.
     * `unready`, `starting`: during a rollback, why each service is not ready, and those on their first attempt.
     * `warning`: that of the current release (`Release.warning`).
     * `only_warns`: the upgrade waits only for a check that cannot fail it.
@@ -333,7 +331,6 @@ class NodeReport(Struct, frozen=True, omit_defaults=True):
     * `ending`: instances that are no longer assigned but have not exited yet.
     * `own`: during a drain, the number of its services outside any assignment.
     * `stuck_with`: while its store is not writable, the units whose leases it keeps.
-    * `has_trials`: it tests first runs after a deployment, unlike versions up to 0.5.0.
     """
 
     share: int = 0
@@ -347,8 +344,8 @@ class NodeReport(Struct, frozen=True, omit_defaults=True):
     ending: tuple[str, ...] = ()
     own: int = 0
     stuck_with: frozenset[str] | None = None
-    capabilities: tuple[str, ...] = ()  # version 0.1.0 reports none
-    has_trials: bool = False
+    capabilities: tuple[str, ...] = ()
+    has_trials: bool = False  # always set, because a leader of 0.6.0 otherwise withholds the verdicts of smoke tests
 
 
 class FetchTask(Struct, frozen=True):

@@ -23,8 +23,7 @@ class ComparedSpec(msgspec.Struct, frozen=True):
 class PanelSpec(msgspec.Struct, frozen=True):
     """One field of a topic for each matching key: its latest value or, with `trend`, a chart.
 
-    A panel with `table` or `bars` shows a report instead. Version 0.4.0 takes it for a value, so its `field` is one
-    that no reading has: an empty panel is better than a meter's total under the title of its consumption.
+    A panel with `table` or `bars` shows a report instead. Its `field` is then one that no reading has.
     """
 
     topic: str

@@ -79,7 +79,7 @@ class ReleaseJournal(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def text(self) -> str:
-        """The stored form. It is a JSON object, because older versions read it as the claim of another target."""
+        """The stored form. It is a JSON object, like the claims beside which it is stored."""
         packed = zlib.compress(msgspec.msgpack.encode(self), 9)
         return msgspec.json.encode({"releases": base64.b64encode(packed).decode()}).decode()
 

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-# The first word of such a unit's `command`. Version 0.1.0 ignores `container`, and must not run the rest on the host.
+# The first word of such a unit's `command`. It is no program, so the rest can never run on the host.
 ENTRYPOINT = "<entrypoint>"
 VOLUMES_SUFFIX = ".image"  # `volumes/APP/UNIT.image/INSTANCE` holds the unmounted `VOLUME`s of an image
 REFERENCE_CHARS_MAX = 400

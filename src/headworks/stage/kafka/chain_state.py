@@ -136,7 +136,7 @@ class ChainState:
                 raise Unavailable(f"waiting for {reader.group} to stop reading {topic} at the same record")
             entries += [pair for pair in self.at(reader, *CONNECTED).items() if pair[1].id == id]
         for group in self.wiring:
-            if not self.readers([group]):  # an older version began this change, and its stages left one by one
+            if not self.readers([group]):  # the stored notes of a change may show stages that left one by one
                 entries += [pair for pair in self.at(Reader(group, topic), LEFT).items() if pair[1].id == id]
         last = highest({number: note.reached} for number, note in entries)
         # The first stage to pause takes the end offset, and the others adopt it, because a program may also write to

@@ -47,7 +47,7 @@ log = logging.getLogger("headworks")
 
 
 def fetch_verdicts() -> Verdicts | None:
-    """None without a platform, if the system process is older, or if the stage was removed. Raises Unavailable."""
+    """None without a platform, or if the stage was removed. Raises Unavailable."""
     endpoint = Endpoint(patience_s=TIMEOUT_S)
     if not (endpoint.path and endpoint.token):
         return None
@@ -184,7 +184,7 @@ class ReleaseTracker:
     def _checked_point(
         self, first: Mapping[int, ReleaseSpan], periods: Mapping[object, tuple[int, int]]
     ) -> dict[int, Position]:
-        """A span may hide the output of an older Headworks, which has continued it without keeping the journal."""
+        """A stored span may hide later output, from a Headworks version that ran the stage without the journal."""
         assert self._verdicts is not None
         written = self._target.written
         for number, span in first.items():

@@ -152,7 +152,7 @@ def has_redriven(records: Iterable[Fields]) -> bool:
 
 
 def original_of(record: Record, topic: str) -> Original | None:
-    """None unless the record was redriven to this topic. Versions up to 0.4.0 did not note the original."""
+    """None unless the record was redriven to this topic. Its headers may lack the original."""
     match, time_ms = _ORIGINAL.fullmatch(header_text(record, REDRIVEN_FROM)), header_text(record, REDRIVEN_TIME)
     if match is None or match[1] != topic or not _TIMESTAMP.fullmatch(time_ms):
         return None

@@ -13,7 +13,7 @@ class ListOffsets(Api, key=2, versions=(1, 8), flexible=6):
 
     `COUNT` is a Headworks extension for `hw topic ls` that returns the number of records. Offsets cannot provide it,
     because transaction markers occupy offsets and compaction leaves gaps. `COUNT_FROM - offset` counts the committed
-    records from an offset on. Its response has the timestamp `COUNT`, unless the broker is older than 0.6.0.
+    records from an offset on. Its response has the timestamp `COUNT`.
 
     `with_deletions` is another extension, in a tag that Kafka skips. The response then has the spans of
     `log/deleted_spans.py`, and the offset below which records will expire soon.

@@ -15,7 +15,7 @@ class InitProducerId(Api, key=22, versions=(0, 4), flexible=2):
     sequence numbers uncertain (KIP-360).
 
     `one_phase` and `shared_commit` negotiate the extensions `OnePhaseCommit` and `SharedCommit`. Kafka skips them.
-    The tag 10001 is reserved: up to Headworks 0.5.0, it negotiated version 0 of `SharedCommit`.
+    The tag 10001 is reserved.
     """
 
     class Request(Message):

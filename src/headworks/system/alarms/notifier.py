@@ -280,7 +280,7 @@ class Notifier:
         return members is None or members.connected_s() < FIRST_RETRY_S
 
     async def _query_servers(self, id: str) -> list[PeerOutbox]:
-        """Servers that are unreachable or too old to respond cannot be sending."""
+        """Servers that are unreachable cannot be sending."""
         if self._context.nodes.identity is None:
             return []
         peers, outboxes = self._context.nodes.peers, list[PeerOutbox]()

@@ -87,18 +87,13 @@ class Addresses:
         if identity is None or shared is None or members is None:
             return
         known = members.seen.get(identity.name)
-        is_current = known is not None and known.member.address == identity.address and known.member.knows_edges
+        is_current = known is not None and known.member.address == identity.address
         if self._is_registered and (is_current or identity.edge):
             return
         new = Member(identity.address, identity.serial, time.time()) if identity.first else None
         with suppress(NotFound):  # this node was removed
             if not identity.edge:  # only servers write member records
-                await update(
-                    shared,
-                    identity.name,
-                    lambda member: replace(member, address=identity.address, knows_edges=True),
-                    new,
-                )
+                await update(shared, identity.name, lambda member: replace(member, address=identity.address), new)
             await shared.delete(joining_key(identity.name))
             self._is_registered = True
 

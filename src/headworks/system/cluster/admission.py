@@ -5,7 +5,7 @@ This requires the CA key. The first node has it, and so does every server once t
 A token is valid for one hour. The store holds only its digest, under a lease, so clock steps do not affect expiry. The
 transaction that adds the member also deletes the invitation, so a token admits only one machine.
 
-    /invitation/DIGEST    leased: an invitation; `DIGEST.edge` for an edge node, which 0.1.0 must not find
+    /invitation/DIGEST    leased: an invitation; `DIGEST.edge` for an edge node
     /joining/NAME         leased: a new member that has not connected yet
 
 If a join is interrupted or its response is lost, the machine can retry with the same token. The member that never
@@ -14,29 +14,25 @@ connected is removed first.
 
 import asyncio
 import time
-from contextlib import suppress
 from pathlib import Path
 
 import msgspec
 
-from headworks.errors import Conflict, Corrupt, Denied, Refused
+from headworks.errors import Conflict, Denied, Refused
 from headworks.foundation.addresses import join_host_port
 from headworks.foundation.redact import digest_of
 from headworks.home import Layout
 from headworks.model.cluster.edge_access import EDGE_LABELS
-from headworks.model.keys import name_in
 from headworks.nodes import own_address
 from headworks.nodes.certificates import made
 from headworks.nodes.identity import EDGE, Identity, checked_name, host_and_port, require_server
 from headworks.nodes.invitation import VALID_S, Invitation, ca_fingerprint, new_token
 from headworks.store import CreateRev, Delete, Entry, NotExists, Put, Store
-from headworks.system.cluster.members import ALIVE, JOINING, NODES, Alive, Member, joining_key, node_key
-from headworks.system.cluster.mirror import decode
+from headworks.system.cluster.members import JOINING, NODES, Member, joining_key, node_key
 from headworks.system.cluster.store.store_location import StoreNotice
 
 INVITATIONS = "/invitation"
 EDGE_SUFFIX = f".{EDGE}"
-VERSION_WITHOUT_EDGES = "0.1.0"
 INVITATIONS_MAX = 1000
 NODES_MAX = 1000
 ADDRESSES_MAX = 4  # of the first node in an invitation
@@ -55,7 +51,6 @@ class NewNode(msgspec.Struct, frozen=True):
     machine: str = ""
     reached: str = ""
     check: bool = False
-    knows_edges: bool = False
 
 
 class Admitted(msgspec.Struct, frozen=True):
@@ -102,8 +97,6 @@ def check_key(identity: Identity) -> None:
 
 async def invite(identity: Identity, shared: Store, by: str, *, edge: bool = False) -> Invitation:
     """Issue a join token."""
-    if edge:
-        await _check_servers(shared, "invite an edge node")
     count = len((await shared.list(INVITATIONS)).entries)
     if count >= INVITATIONS_MAX:
         raise Refused(
@@ -149,7 +142,8 @@ async def add_node(identity: Identity, shared: Store, new: NewNode) -> Admitted:
     if (await shared.get(node_key(new.name))).entry is not None:
         raise _name_taken_error(new.name, identity)
     key, edge = entry.key, entry.key.endswith(EDGE_SUFFIX)
-    await _check_role(shared, new, f"join {identity.platform}", edge=edge)
+    if edge:
+        check_edge_labels(new.name, new.labels)
     if new.check:
         return Admitted(edge=edge)
     host_and_port(new.address)
@@ -162,7 +156,7 @@ async def add_node(identity: Identity, shared: Store, new: NewNode) -> Admitted:
     signed = await asyncio.to_thread(lambda: made("sign", **fields))
     by = msgspec.json.decode(entry.value, type=Invited).by
     labels, joining = new.labels | EDGE_LABELS if edge else new.labels, Joining(new.machine, key, by)
-    member = Member(new.address, signed["serial"], time.time(), by, labels, edge=edge, knows_edges=new.knows_edges)
+    member = Member(new.address, signed["serial"], time.time(), by, labels, edge=edge)
     compares = CreateRev(key, entry.create_rev), NotExists(node_key(new.name))
     put_member = Put(node_key(new.name), msgspec.json.encode(member))
     put_joining = Put(joining_key(new.name), msgspec.json.encode(joining), entry.lease)
@@ -173,39 +167,6 @@ async def add_node(identity: Identity, shared: Store, new: NewNode) -> Admitted:
 
 async def _find(shared: Store, token: str) -> Entry | None:
     return (await shared.get(_key(token))).entry or (await shared.get(_key(token) + EDGE_SUFFIX)).entry
-
-
-async def _members(shared: Store) -> dict[str, Member]:
-    members = {}
-    for entry in (await shared.list(NODES)).entries:
-        with suppress(Corrupt):  # all nodes ignore such a member
-            members[name_in(entry.key)] = decode(entry.value, Member)
-    return members
-
-
-async def _check_servers(shared: Store, action: str) -> None:
-    """An older server would treat an edge node as a server. One that is down counts until it has run a new version."""
-    versions = {name_in(entry.key): decode(entry.value, Alive).version for entry in (await shared.list(ALIVE)).entries}
-    older = [
-        name
-        for name, member in (await _members(shared)).items()
-        if not member.edge and (not member.knows_edges or versions.get(name) == VERSION_WITHOUT_EDGES)
-    ]
-    if older:
-        raise Conflict(
-            f"cannot {action}: Headworks {VERSION_WITHOUT_EDGES} on {', '.join(older)} cannot restrict edge nodes",
-            hint="upgrade and start these servers, or remove them with `hw node rm`",
-            code="older_server",
-        )
-
-
-async def _check_role(shared: Store, new: NewNode, action: str, *, edge: bool) -> None:
-    if edge:
-        check_edge_labels(new.name, new.labels)
-        await _check_servers(shared, action)
-    if not new.knows_edges and (edge or any(member.edge for member in (await _members(shared)).values())):
-        hint = "upgrade Headworks on this machine; nothing was changed"
-        raise Conflict(f"cannot {action}: this version of Headworks does not support edge nodes", hint=hint)
 
 
 def check_edge_labels(name: str, labels: dict[str, str]) -> None:

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import msgspec
 
-from headworks.errors import Conflict, Corrupt, Denied, Error, NotFound, Unavailable
+from headworks.errors import Conflict, Corrupt, Error, NotFound, Unavailable
 from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.process_log import log
@@ -45,7 +45,7 @@ class Member(msgspec.Struct, frozen=True):
     labels: dict[str, str] = {}
     draining: bool = False
     edge: bool = False
-    knows_edges: bool = False  # its version enforces the permissions of edge nodes
+    knows_edges: bool = True  # 0.6.0 admits edge nodes only if every server has this
 
     def has_labels(self, labels: dict[str, str]) -> bool:
         """Whether the member has these labels. An empty value requires the label to be absent."""
@@ -109,7 +109,6 @@ class Members:
         self._copied_at = 0.0  # when another home was first seen running as this node
         self.claim: NameClaim | None = None  # of an edge node
         self.takeovers = 0  # of the name, from another copy
-        self._is_choice_unsupported = False  # by the version of the servers
         self._entries: dict[str, dict[str, bytes]] = {}  # the store's current entries, by prefix
         self.seen: dict[str, Seen] = last_seen(home)
         self.were_up: set[str] = set()  # nodes seen up since this node connected
@@ -270,11 +269,8 @@ class Members:
         heartbeat = self._make_heartbeat()
         own = WaitingCopy(copy_id(heartbeat.place), heartbeat.host[:255], max(0.0, heartbeat.started_at))
         await claim.verdict(own.id)
-        if not claim.state and not self._is_choice_unsupported and await self._challenge():
-            try:
-                await claim.publish(own, lease)
-            except Denied:
-                self._is_choice_unsupported = True
+        if not claim.state and await self._challenge():
+            await claim.publish(own, lease)
         if not claim.state:
             return
         self._copied_at = self._copied_at or time.monotonic()

@@ -193,8 +193,7 @@ class ProxyReconciler:
             create_directories(self._directory)
             self.traffic.read(snapshot.state.spec.units if snapshot.state.spec is not None else {}, self._units)
             selection = self._sites.select(snapshot.claims, snapshot.front_port, snapshot.cluster)
-            is_kept = self._edge.keeps_older_configuration(selection.routes, (proxy for _, proxy in selection.accepted))
-            edge_loaded = is_kept or self._edge.load(render(selection.routes, self._edge.binary.version))
+            edge_loaded = self._edge.load(render(selection.routes, self._edge.binary.version))
             for backend in backends:
                 has_address = (backend.unit, backend.route.proxy) not in selection.errors
                 if backend.is_admitted and (has_address or not backend.is_joining):

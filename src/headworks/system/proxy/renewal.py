@@ -178,7 +178,7 @@ class CertificateRenewal:
         self._advice[name] = _Advice(certificate.serial, renew_at, time.monotonic() + valid_s)
 
     async def _adopt(self, name: str, automatic: AutomaticName) -> None:
-        """Take over a certificate from an older version, from before the cluster existed, or installed by hand.
+        """Take over a certificate that names no authority, predates the cluster, or was installed by hand.
 
         It is attributed to the current authority, so that only a later change renews it.
         """

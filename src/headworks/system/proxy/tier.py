@@ -1,16 +1,11 @@
 """One nginx of the proxy: its supervised process, and the configuration that it has loaded."""
 
 import hashlib
-from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from itertools import chain
 from pathlib import Path
 lazy import grp  # Windows lacks it
 
-from headworks.foundation.procfs import tcp_sockets
 from headworks.host.processes import arguments, process_tree
-from headworks.model.supervision.proxy import ServiceProxy
-from headworks.model.supervision.routes import Route
 from headworks.native.accounts import account_named, effective_uid
 from headworks.nodes.nginx import WORKERS, NginxBinary
 from headworks.nodes.virtual_hosts import REQUEST_LOGS
@@ -53,19 +48,6 @@ class ProxyTier:
         digest = hashlib.blake2b(nginx_conf(servers, "", user).encode(), digest_size=16).hexdigest()
         is_loaded = self.control.load_text(nginx_conf(servers, digest, user), digest)
         return is_loaded and sum(b"shutting down" not in title for title in self._workers()) <= WORKERS
-
-    def keeps_older_configuration(self, routes: Sequence[Route], claims: Iterable[ServiceProxy]) -> bool:
-        """Whether the edge of version 0.2.0 serves these routes, and has clients that a reload could fail. Blocks."""
-        if self.control.pid() is None or "log_format" in (text := self.control.file.read_text()):
-            return False
-        parts = (
-            (f"# {route.unit}\n        listen {route.address}", f'"{route.name}";', f" {route.body_bytes_max};")
-            for route in routes
-        )
-        is_same = all(part in text for part in chain(*parts, (route.certificate for route in routes)))
-        is_same &= text.count("server {  #") == len(routes)
-        ports = {route.port for route in routes}
-        return is_same and any(tcp.port in ports and tcp.peer_port and tcp.inode for tcp in tcp_sockets())
 
     def has_old_workers(self) -> bool:
         """Whether requests from before the last reload are still open. Blocks."""

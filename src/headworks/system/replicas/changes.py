@@ -74,7 +74,7 @@ def _check_new_members(catalog: ReplicaCatalog, new: Definition, reachable: Coll
                 f"cannot run {new.name} on {node}: it is not a server of this cluster", hint="see `hw node ls`"
             )
         if node not in reachable:
-            message = f"cannot run {new.name} on {node}: the node is unreachable or runs an older Headworks"
+            message = f"cannot run {new.name} on {node}: the node is unreachable"
             raise Unavailable(message, hint="see `hw node ls`; nothing was changed")
 
 

@@ -29,7 +29,7 @@ async def queue_secret(context: SystemContext, node: str, name: str, value: str)
     joined = context.nodes.joined
     check_in = joined and joined.apps.check_ins.mirror.values.get(node)
     if joined is None or not check_in or not check_in.sealing_key:
-        hint = "it must be an edge node that has connected with version 0.5.0 or later"
+        hint = "it must be an edge node that has connected at least once"
         raise Unavailable(f"cannot queue the secret {name}: {node} has published no key", hint=hint)
     key = f"{SEALED}/{node}/{name}"
     result = await asyncio.to_thread(made, "seal", recipient=check_in.sealing_key, label=key, value=value)

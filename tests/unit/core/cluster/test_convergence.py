@@ -1,7 +1,4 @@
-"""The comparison of desired and reported state, and its effect on placement.
-
-The model nodes report no instances, like nodes of an older version.
-"""
+"""The comparison of desired and reported state, and its effect on placement."""
 
 import pytest
 from msgspec.structs import replace

@@ -4,9 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from headworks.core.cluster.fleet import is_awaited
-from headworks.core.cluster.handover import Handover
 from headworks.core.cluster.preparation import EDGE_BUSY_S, EDGE_FAILING_S
-from headworks.model.cluster.assignments import AppReport, PlacedUnit
+from headworks.model.cluster.assignments import PlacedUnit
 from headworks.model.cluster.placement import NodeChoice
 from support.shared_apps import ModelCluster
 
@@ -72,14 +71,3 @@ def test_a_node_that_cannot_prepare_a_release_is_skipped_and_catches_up(error: s
     model.nodes["n2"].delayed = {}
     model.come_to_rest()
     assert model.nodes["n2"].release == 2
-
-
-@pytest.mark.parametrize(("old_node", "expected"), [("", ("collect",)), ("n4", ("collect",)), ("n1", ()), ("n3", ())])
-def test_older_nodes_never_read_an_assignment_with_untested_units(old_node: str, expected: tuple[str, ...]) -> None:
-    model = fleet()
-    model.deploy(1, {"collect": PlacedUnit(node=NodeChoice(names=("n2",)))})
-    model.come_to_rest()
-    reports = {name: replace(report, has_trials=name != old_node) for name, report in model.cluster.reports.items()}
-    reports["n2"] = replace(reports["n2"], apps={"a": AppReport(1, untested=("collect",))})
-    handover = Handover(replace(model.cluster, reports=reports), model.cluster.apps, {"n3": {"a/collect": None}}, 0.0)
-    assert handover.share("n3").apps["a"].came_untested == expected

@@ -50,7 +50,7 @@ def cluster(shares: dict[str, AppAssignment], **reports: AppReport) -> Cluster:
         {"shop": Wanted("r2", 2, "ada", 0.0)},
         releases={"shop": RELEASES},
         shares={node: NodeAssignment({"shop": share}) for node, share in shares.items()},
-        reports={node: NodeReport(apps={"shop": reports.get(node, AppReport())}, has_trials=True) for node in nodes},
+        reports={node: NodeReport(apps={"shop": reports.get(node, AppReport())}) for node in nodes},
     )
 
 
@@ -81,16 +81,6 @@ def verdict_for(node: str, view: Cluster) -> str:
 )
 def test_a_service_arrives_with_the_verdict_of_its_previous_node(share: Any, report: AppReport, expected: str) -> None:
     assert verdict_for("b", cluster({"a": share} if share else {}, a=report)) == expected
-
-
-@pytest.mark.parametrize(
-    ("older", "target", "expected"),
-    [("a", "b", "unknown"), ("b", "c", "unknown"), ("c", "c", "unknown"), ("c", "b", "verified")],
-)
-def test_no_verdict_is_written_where_an_older_version_would_read_it(older: str, target: str, expected: str) -> None:
-    view = cluster({}, a=AppReport(2, units=EMS))
-    view = replace(view, reports={**view.reports, older: replace(view.reports[older], has_trials=False)})
-    assert verdict_for(target, view) == expected
 
 
 @pytest.mark.parametrize("verdict", ["untested", "verified"])

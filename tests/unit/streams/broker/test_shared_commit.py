@@ -123,7 +123,7 @@ def test_a_producer_has_only_one_commit_in_progress(client, writers):
     assert ([error is None for error in errors], offsets(client)) == ([True, False], [6, 5, 5])
 
 
-def test_the_broker_of_0_5_0_still_gets_one_phase_commits_for_a_single_topic(writers):
+def test_a_producer_without_shared_commits_commits_a_single_topic_in_one_phase(writers):
     writers["a"].has_shared_commit = False
     prepared = writers["a"].prepare("out", [Record(b"0", b"a")], move("a", 6))
     assert [batch.topic for batch in prepared.request.batches] == [""]
@@ -134,7 +134,7 @@ def test_a_transaction_that_needs_several_requests_cannot_be_shared(writers):
     assert writers["a"].prepare("out", large, move("a", 6)) is None
     writers["b"].append("out", large[:1])
     assert writers["b"].prepare("out", [], move("b", 6)) is None
-    writers["c"].has_shared_commit = False  # as with the broker of 0.5.0
+    writers["c"].has_shared_commit = False  # as on an edge node
     assert writers["c"].prepare("out", [], move("c", 6), ("state", large[:1])) is None
 
 

@@ -110,9 +110,7 @@ async def _events(call: ApiCall, proceed: Proceed) -> Json:
     app = call.caller.app
     call.set("about", [word if call.owns(word) else name_in_app(word, app) for word in call.get("about")])
     call.set("app", [app])
-    response = await proceed()  # a node with an older version ignores `app`
-    own = [event for event in response["events"] if call.owns(event["about"]) or event["data"].get("app") == app]
-    return response | {"events": own}
+    return await proceed()
 
 
 def _is_own_request(call: ApiCall, request: Json) -> bool:

@@ -57,7 +57,7 @@ async def protect_data(context: ApiContext, name: str) -> None:
     for service in context.replicas.current().values():
         if not service.removed and [member.node for member in service.members] == [name]:
             labels.add(service.name)
-    if name != here:  # a node of version 0.2.0 does not report its data
+    if name != here:  # its check-in may be missing or outdated
         labels |= {item.name for item in _dependencies(context, here) if item.node == name}
     losses = [f"the only copy of {', '.join(sorted(labels))}"] if labels else []
     if check_in is not None and check_in.backlog and node.members.is_edge(name):

@@ -58,7 +58,7 @@ def pauses_in(state: State, now: float) -> list[PauseShape]:
     for spec in scheduled_units(state)[:UNITS_MAX]:
         trigger_state = state.trigger_states.get(spec.full_name)
         if trigger_state is not None and trigger_state.paused_until is not None and trigger_state.paused_until > now:
-            pause = trigger_state.pause or Pause("", 0.0)  # earlier versions did not record the details
+            pause = trigger_state.pause or Pause("", 0.0)  # a stored pause may lack the details
             units_by_pause.setdefault((pause, trigger_state.paused_until), []).append(spec.full_name)
     shapes = [
         PauseShape(pause.by, pause.at, None if until >= NEVER else until, pause.reason, pause.everything, units)

@@ -19,7 +19,7 @@ PROBES: dict[str, Callable[[], object]] = {
     "limits.cpus": partial(require_cgroups, ["cpu"]),
     "limits.memory": partial(require_cgroups, ["memory"]),
     "limits.pids": partial(require_cgroups, ["pids"]),
-    "volumes": lambda: None,  # excludes only older nodes; allocation is checked at each start
+    "volumes": lambda: None,  # placement requires it; allocation is checked at each start
 }
 
 

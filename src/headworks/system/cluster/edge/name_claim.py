@@ -55,7 +55,7 @@ class NameClaim:
         return ""
 
     async def publish(self, claim: WaitingCopy, lease: int) -> None:
-        """Start waiting. Raises Denied if the servers are too old to let an operator choose."""
+        """Start waiting for an operator's choice."""
         claim = msgspec.structs.replace(claim, is_rejected=self.state == "rejected")
         await self._store.put(self._key(claim.id), encode(claim), lease=lease)
         self._set_state(self.state or "waiting")

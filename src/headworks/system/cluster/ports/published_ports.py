@@ -244,7 +244,7 @@ class PublishedPorts:
             for name in sorted(members.seen.keys() - {identity.name, *self._edges.all()})
         }
         down = set() if members.cut_off_at else {name for name in servers if not members.is_up(name)}
-        served = reachable({name: self._directory.by_node.get(name, {}) for name in servers}, down, state)
+        served = reachable({name: self._directory.by_node.get(name, {}) for name in servers}, down)
         others = {name: Neighbour(member.address, member.serial, served[name]) for name, member in servers.items()}
         edge_ports = self._edge_ports(state, local_services)
         routes = self._routes({**others, identity.name: Neighbour(identity.address, identity.serial, ready)})
@@ -415,17 +415,15 @@ def reporting_errors(
     return guarded
 
 
-def reachable(by_node: Mapping[str, Served], down: set[str], state: State) -> dict[str, Served]:
+def reachable(by_node: Mapping[str, Served], down: set[str]) -> dict[str, Served]:
     """Drop the entries of nodes that are down, except for quorum members that no other node can replace."""
     live_ports = {item.port for node, served in by_node.items() if node not in down for item in served.values()}
-    units = state.spec.units.values() if state.spec is not None and down else ()
-    replicated = {unit.full_name for unit in units if unit.replica_of}  # version 0.2.0 does not mark its members
 
-    def is_kept(entry: str, publish: Publish) -> bool:
-        return bool(publish.member or entry.partition(":")[0] in replicated) and publish.port not in live_ports
+    def is_kept(publish: Publish) -> bool:
+        return bool(publish.member) and publish.port not in live_ports
 
     return {
-        node: {entry: publish for entry, publish in served.items() if node not in down or is_kept(entry, publish)}
+        node: {entry: publish for entry, publish in served.items() if node not in down or is_kept(publish)}
         for node, served in by_node.items()
     }
 
@@ -480,7 +478,7 @@ def _leader_routes(state: State) -> dict[str, LeaderRoute]:
 
 
 def _proxy_entry(unit: str, proxy: ServiceProxy, used: set[int], home: Path) -> Publish:
-    """Nodes of version 0.2.0 read only the port and the name, so they get no name that they would route wrongly."""
+    """The entry of a proxied service. `Publish.name` is set only if the name alone selects the service."""
     first = zlib.crc32(unit.encode()) % len(PRIVATE_PORTS)
     port = next(port for port in chain(PRIVATE_PORTS[first:], PRIVATE_PORTS) if port not in used)
     name = "" if proxy.path or "*" in proxy.name else proxy.name

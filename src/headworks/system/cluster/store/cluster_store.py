@@ -275,7 +275,7 @@ class ClusterStore:
         except Error:
             return None
         if reply.status >= 400:
-            if notice is None:  # an older version, or no longer a member
+            if notice is None:  # no longer a member
                 return None
             raise from_dict(msgspec.json.decode(reply.body))
         response = msgspec.json.decode(reply.body, type=StoreNotice)

@@ -59,7 +59,7 @@ class StoreNotice(msgspec.Struct, frozen=True):
     node_address: str = ""
     authority_key: str = ""
     routes: tuple[Route, ...] = ()
-    published: dict[str, Publish] | None = None  # the sender's ready services; older versions omit them
+    published: dict[str, Publish] | None = None  # the sender's ready services, once it knows them
 
 
 class StoreUnits(msgspec.Struct, frozen=True):

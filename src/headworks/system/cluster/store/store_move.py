@@ -207,7 +207,7 @@ async def is_available(shared: ClusterStore) -> bool:
 
 async def store_of_invitation(invitation: Invitation, response: dict[str, Any]) -> StoreNotice:
     """Read the store's location from the response to a join check. Raises an error if this machine cannot use it."""
-    if (encoded := response.get("store")) is None:  # an older version
+    if (encoded := response.get("store")) is None:  # withheld from an edge node
         return StoreNotice(StoreEndpoint(node=invitation.node), node_address=invitation.address)
     notice = msgspec.convert(encoded, StoreNotice)
     if notice.place.address:

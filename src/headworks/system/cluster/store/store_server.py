@@ -57,7 +57,7 @@ async def serving_units(shared: ClusterStore, peers: Peers, state: State, app: s
     names = set(await asyncio.to_thread(local_units, shared.home, state, shared.place.address, app))
     request = Question("GET", STORE_UNITS_PATH.format(app=app))
     for node, response in (await peers.ask_all(dict.fromkeys(shared.live_peers(), request))).items():
-        with suppress(Error):  # behind a firewall, or an older version
+        with suppress(Error):  # behind a firewall
             names.update(decode_response(node, response, StoreUnits).units)
     return names
 
