@@ -57,7 +57,7 @@ SILENT_SPREAD = 1.5  # intervals between their last messages, at most
 DOUBTFUL_S = 300.0  # the silence after which a device of unknown kind may be dead
 RATED_PER_S = 100  # records, so that a busy stage is searched for invalid readings only with each heartbeat
 ROUNDING_S = 0.001  # by which a deadline is early, because a sum and a difference of times may round differently
-_UNKNOWN = SourceStatus()  # of a stage that has kept running through an update
+_UNKNOWN = SourceStatus()  # of a stage whose status is not stored
 
 
 class DeviceHealth(NamedTuple):

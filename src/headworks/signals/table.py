@@ -165,9 +165,6 @@ class DeviceTable:
         number = stage.header.after if stage and stage.header.stream == update.stream else 0
         if update.after != number:
             return number
-        if update.status is None:  # the stage has kept running through an update, and sends no times
-            now_s = self.clock()
-            update = replace(update, sent_s=now_s, records=[replace(item, stored_s=now_s) for item in update.records])
         if stage is None or stage.header.topic != update.topic:
             stage = self.stages[name] = StageDevices(replace(update, status=None), self._settings(name, update.topic))
         before = (stage.status, stage.overdue, stage.invalid, stage.missing_since, self.outage(name))
@@ -188,7 +185,7 @@ class DeviceTable:
         """`update`, with the response for the stage."""
         number = self.update(name, update, batches)
         stage = self.stages.get(name)
-        return DeviceReceipt(number, stage.missing_since if stage else None, accepts_batches=True)
+        return DeviceReceipt(number, stage.missing_since if stage else None)
 
     def forget(self, key: str, topic: str = "") -> dict[str, list[str]]:
         """Remove a device until its next record. Returns the names that its values may have, by stage."""

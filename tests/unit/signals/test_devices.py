@@ -8,12 +8,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from headworks.errors import Refused
 from headworks.foundation.redact import MARK, Redactor
 from headworks.model.signals import device_readings
 from headworks.model.signals.device_readings import (
     BatchedUpdate,
-    DeviceReceipt,
     DeviceUpdate,
     LatestBatch,
     LatestRecord,
@@ -235,7 +233,7 @@ def test_batches_are_bounded_and_a_damaged_one_removes_only_its_keys() -> None:
     assert [record.key for record in latest] == list(latest.by_key) == ["k0"]
 
 
-def test_a_feed_sends_batches_only_while_the_system_process_accepts_them(
+def test_a_feed_sends_records_to_a_system_process_that_lost_its_batches(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now_s, forms = 0.0, list[str]()
@@ -245,20 +243,18 @@ def test_a_feed_sends_batches_only_while_the_system_process_accepts_them(
         decoded = msgspec.msgpack.decode(body, type=DeviceUpdate | BatchedUpdate)
         forms.append("batches" if isinstance(decoded, tuple) else "records")
         update, batches = decoded if isinstance(decoded, tuple) else (decoded, [])
-        if is_current:
-            return msgspec.json.encode(table.receipt("main/in", update, batches))
-        if batches:
-            raise Refused("cannot read the request body")
-        return msgspec.json.encode(DeviceReceipt(table.update("main/in", update)))
+        return msgspec.json.encode(table.receipt("main/in", update, batches))
 
     monkeypatch.setenv("HEADWORKS_SOCKET", "unused")
     monkeypatch.setenv("HEADWORKS_TOKEN", "unused")
     monkeypatch.setattr("headworks.stage.signals.feed.call_once", respond)
-    for number, is_current in enumerate([False, True, True, False, False, False]):  # noqa: B007
+    for number in range(6):
+        if number == 2:
+            table = DeviceTable(tmp_path, lambda _: "")
         now_s += 1
         feed.add([Record(b"k%d" % number, b"1")])
         feed.send()
-    assert forms == ["records", "records", "batches", "batches", "records", "records"]
+    assert forms == ["batches", "batches", "batches", "records", "batches", "batches"]
     assert len(keys(table)) == 6
 
 

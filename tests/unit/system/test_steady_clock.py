@@ -33,16 +33,9 @@ def test_the_steady_clock_starts_at_wall_time_after_a_reboot() -> None:
     """The previous offset is kept, and the clock never starts before a time that has passed."""
     wall, now = time.time() - time.monotonic(), time.monotonic()
     before = SavedClock("another start", 5.0, -HOURS_S)
-    assert offset_s(None, [], 0.0) == pytest.approx(wall, abs=1.0)
-    assert offset_s(before, [], 0.0) == pytest.approx(wall - HOURS_S, abs=1.0)
-    assert offset_s(before, [], wall + now + 60.0) == pytest.approx(wall + 60.0, abs=1.0)
-
-
-def test_a_missing_offset_is_derived_from_live_runs() -> None:
-    """The majority decides, since one run may have been detected late."""
-    wall = time.time() - time.monotonic()
-    assert offset_s(None, [wall - HOURS_S, wall - HOURS_S, wall], 0.0) == wall - HOURS_S
-    assert offset_s(None, [wall + 0.5], 0.0) == pytest.approx(wall, abs=0.1)
+    assert offset_s(None, 0.0) == pytest.approx(wall, abs=1.0)
+    assert offset_s(before, 0.0) == pytest.approx(wall - HOURS_S, abs=1.0)
+    assert offset_s(before, wall + now + 60.0) == pytest.approx(wall + 60.0, abs=1.0)
 
 
 def test_boot_timestamps_use_a_monotonic_clock() -> None:

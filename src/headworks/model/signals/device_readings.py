@@ -5,8 +5,7 @@ each response has the highest number that the system process holds. So after a c
 exactly what the snapshot lacks. If the stage has crashed too, its next run reads that from the topic, from the
 snapshot's `TopicMark` on.
 
-A body is a `DeviceUpdate` or, once a receipt has allowed it, a `BatchedUpdate`. After a rollback, the system process
-may refuse that form, and the stage returns to the first.
+A body is a `DeviceUpdate` or a `BatchedUpdate`.
 
 Read next: `stage/signals/feed.py` and `signals/table.py`.
 """
@@ -139,7 +138,7 @@ class DeviceUpdate(msgspec.Struct, frozen=True):
     source: str
     units: dict[str, str]
     records: list[LatestRecord]
-    status: SourceStatus | None = None  # None from a stage that has kept running through an update
+    status: SourceStatus | None = None  # a stored snapshot may lack it
     sent_s: float = 0.0  # on the monotonic clock
     mark: TopicMark | None = None
     restored: list[LatestRecord] | None = []  # those after `missing_since`; None until the stage has read them
@@ -154,7 +153,7 @@ class DeviceReceipt(msgspec.Struct, frozen=True):
 
     number: int
     missing_since: TopicMark | None = None
-    accepts_batches: bool = False
+    accepts_batches: bool = True  # a stage of 0.6.0 otherwise sends single records
 
 
 _Identity = str | tuple[str, int]

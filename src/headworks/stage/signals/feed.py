@@ -122,7 +122,6 @@ class DeviceFeed:
         self._latest = LatestRecords()
         self._unconfirmed: dict[int, LatestBatch] = {}  # the last batches, each by the number that precedes it
         self._last_reading = 0  # its number
-        self._may_send_batches = False
         self._lock = threading.Lock()
         self._number = self._confirmed = 0
         self._retry_at = self._sent_at = 0.0
@@ -289,8 +288,7 @@ class DeviceFeed:
         endpoint, now_s = Endpoint(), self._clock()
         if not (endpoint.path and endpoint.token) or now_s < self._retry_at:
             return
-        may_batch = self._may_send_batches and not self._status.is_stopped  # a last update has no second attempt
-        update, batches = self.batched_after(self._confirmed, may_batch=may_batch)
+        update, batches = self.batched_after(self._confirmed)
         has_news = bool(update.records or batches) or update.status != self._sent_status or self._restored is not None
         if not has_news and now_s < self._sent_at + self._heartbeat_s(now_s):
             return
@@ -298,12 +296,10 @@ class DeviceFeed:
         try:
             response = call_once(endpoint, "POST", PATH, body, TIMEOUT_S)
         except Error, OSError:
-            self._may_send_batches = False
             self._retry_at = self._clock() + RETRY_S
             return
         receipt = msgspec.json.decode(response, type=DeviceReceipt)
         self._confirmed = receipt.number
-        self._may_send_batches = receipt.accepts_batches
         with self._lock:
             self._forget_batches(receipt.number)
         self._sent_at = now_s

@@ -122,7 +122,7 @@ def are_evaluated(state: State, targets: StageTargets, monotonic: float) -> bool
 
 
 def _is_working(report: TargetState, monotonic: float) -> bool:
-    """A stage that has kept running through an update does not report when it was evaluated."""
+    """`evaluated_s` is zero until the rule first advances its timers."""
     is_recent = not report.evaluated_s or monotonic - report.evaluated_s < EVIDENCE_S_MAX
     return report.alarms is not None and not report.problem and is_recent
 

@@ -73,7 +73,7 @@ async def advance_migration(context: ApiContext, http: Http) -> MigrationShape:
         elif response.status == 200:
             servers.append(msgspec.json.decode(response.body, type=NodeMigration))
         else:
-            servers.append(NodeMigration(name, obstacles=["its version of Headworks cannot use the migrated topics"]))
+            servers.append(NodeMigration(name, obstacles=[f"it responded with HTTP status {response.status}"]))
     is_paused = context.broker.is_paused and not context.broker.process.run
     return MigrationShape(is_paused, servers, sorted(filter(members.is_edge, members.seen)))
 
