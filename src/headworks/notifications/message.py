@@ -36,7 +36,9 @@ EVENT_LABELS = {
 }
 OPEN_ALERTS = {"AlertRaised", "AlertRepeated"}
 ALERTS = OPEN_ALERTS | {"AlertTaken", "AlertSolved"}
-_START = re.compile(r"^\S+ (failed|finished|ended|stopped|is \w+): ")  # event text prefix; `ended` in version 0.1.0
+_START = re.compile(
+    r"^\S+ (failed|finished|ended|stopped|is \w+): "
+)  # event text prefix; stored events may have `ended`
 
 Record = Mapping[str, Any]
 

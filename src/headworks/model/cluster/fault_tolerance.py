@@ -79,7 +79,7 @@ def unit_copies(units: Iterable[UnitSpec], node: str) -> Iterator[SingleCopy]:
 def assess(
     responses: Mapping[str, Redundancy | None], local_node: str, query: Mapping[str, str]
 ) -> FaultTolerance | None:
-    """Returns None unless a server has asked all nodes. Nodes with an older version contribute None."""
+    """Returns None unless a server has asked all nodes. A node without a report contributes None."""
     local_facts, nodes = (
         responses.get(local_node),
         {node: facts for node, facts in responses.items() if facts is not None},

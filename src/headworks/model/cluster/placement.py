@@ -50,7 +50,7 @@ class Needs(msgspec.Struct, frozen=True):
 
     memory_bytes: int = 0
     cpus: float = 0.0
-    # Set only by `PlacedUnit.of`. Version 0.1.0 ignores unknown fields here, but rejects them in `PlacedUnit`.
+    # Set only by `PlacedUnit.of`. They are stored here because `PlacedUnit` rejects unknown fields.
     capabilities: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     storage: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
 

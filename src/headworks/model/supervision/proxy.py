@@ -38,7 +38,7 @@ class ServiceProxy(msgspec.Struct, frozen=True, omit_defaults=True):
 
     host: str
     port: int
-    # Always stored, as in 0.2.0, so that digests stay the same: `omit_defaults` does not omit a factory's result.
+    # Always stored, so that digests stay the same: `omit_defaults` does not omit a factory's result.
     name: str = msgspec.field(default_factory=lambda: "")  # virtual host; empty: any
     tls: bool = msgspec.field(default_factory=lambda: False)
     drain_s: float = msgspec.field(default_factory=lambda: 30.0)

@@ -1,7 +1,7 @@
 """The file `log-start-times`, which has the time ranges of the records that a partition has deleted.
 
 The retained records do not reveal them, because a backfill can be older. The file is written before `log-start`. If
-that fails on a full disk and the broker then crashes, the offsets have no span, like those of an older version.
+that fails on a full disk and the broker then crashes, the offsets have no span.
 
 Spans end at the positions of stages, so the loss of a stopped archive is known exactly. Measuring blocks the broker, so
 it is limited, and records are decoded only if a stage has missed them. Read next: `streams/client/deletions.py`.
