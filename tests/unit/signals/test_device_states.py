@@ -42,9 +42,9 @@ DEAD = DeviceFault("no response", is_unreachable=True)
 class Plant:
     """One stage and its system process."""
 
-    def __init__(self, directory: Path, keys: str = "", more: str = "", version: int = 2) -> None:
+    def __init__(self, directory: Path, keys: str = "", more: str = "") -> None:
         self.directory = directory
-        text = f"version: {version}\nplatform: test\ntopics: {{readings: {{device_labels: line}}}}\n{more}\n"
+        text = f"platform: test\ntopics: {{readings: {{device_labels: line}}}}\n{more}\n"
         text += f"stages: {{in: {{from: 'mqtt://127.0.0.1/#', to: readings, {keys}}}}}"
         self.spec = loaded_from(directory, text).spec
         self.now_s = 1000.0
@@ -88,14 +88,13 @@ class Plant:
         return [item.id.replace(f"{STAGE}:", "") for item in device_conditions(self.table, {})]
 
 
-@pytest.mark.parametrize(("version", "failures"), [(1, []), (2, ["device:oven"])])
-def test_a_device_is_stale_within_three_of_its_own_intervals(tmp_path: Path, version: int, failures: list[str]) -> None:
-    plant = Plant(tmp_path, version=version)
+def test_a_device_is_stale_within_three_of_its_own_intervals(tmp_path: Path) -> None:
+    plant = Plant(tmp_path)
     plant.every_minute(oven=180.5)
     plant.after(125)
     assert plant.states() == ["good"] and not plant.failures()
     plant.after(30)
-    assert plant.states() == ["stale"] and plant.failures() == failures
+    assert plant.states() == ["stale"] and plant.failures() == ["device:oven"]
     plant.after(9000, oven=180.5)
     assert plant.states() == ["good"] and not plant.failures()
     assert round(plant.devices()[0].interval_s) == 60, "an outage does not change the interval"
@@ -222,7 +221,7 @@ def test_switches_bursts_and_irregular_events_are_never_stale(tmp_path: Path) ->
 
 @pytest.mark.parametrize(("interval", "state"), [("changes", "good"), ("1h", "good"), ("2m", "stale")])
 def test_a_declared_interval_replaces_the_learned_one(tmp_path: Path, interval: str, state: str) -> None:
-    plant = Plant(tmp_path, f"device_interval: {interval}", version=1)
+    plant = Plant(tmp_path, f"device_interval: {interval}")
     plant.every_minute(oven=180)
     plant.after(301)
     assert plant.states() == [state] and bool(plant.failures()) == (state == "stale")
@@ -405,7 +404,7 @@ def test_a_feed_reports_when_collection_resumed_and_what_was_recovered(tmp_path:
 def test_a_device_without_a_valid_reading_is_reported(
     tmp_path: Path, message: Any, state: str, is_reported: bool
 ) -> None:
-    plant = Plant(tmp_path, version=1)
+    plant = Plant(tmp_path)
     plant.after(1, tank={"level": 2.5})
     asyncio.run(plant.table.save())
     plant.start_system()
