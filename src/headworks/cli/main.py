@@ -6,7 +6,6 @@ Command modules are imported on demand to keep startup fast. The table repeats e
 Read next: `context.py`, then the modules in `commands/`.
 """
 
-import copy
 import errno
 import importlib
 import os
@@ -20,7 +19,6 @@ lazy from difflib import get_close_matches
 
 import click
 
-from headworks import deprecations
 from headworks.cli.context import CliContext, format_response, is_terminal, print_lines, terminal_width, wants_colour
 from headworks.cli.options import home_option, node_option
 from headworks.cli.text import wrap_line
@@ -142,7 +140,6 @@ EVERYDAY = {
 SHOW_ALL = "headworks.show_all"  # key in `click.Context.meta`, set by `hw help --all`
 _MODULES = {name: module for group in COMMANDS.values() for name, (module, _) in group.items()}
 _SUMMARIES = {name: summary for group in COMMANDS.values() for name, (_, summary) in group.items()}
-_ALIASES = {old.split()[1]: new.by.split()[1] for old, new in deprecations.COMMANDS.items() if old.count(" ") == 1}
 
 
 class Commands(click.Group):
@@ -157,19 +154,16 @@ class Commands(click.Group):
             raise OutputClosed from None
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """Return all commands in table order, followed by their deprecated names."""
-        return [*_MODULES, *_ALIASES]
+        """Return all commands in table order."""
+        return list(_MODULES)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Import a command. It is looked up by the module's name if its own is a Python keyword (`import`)."""
-        if cmd_name in _ALIASES:
-            return _hidden_alias(self.get_command(ctx, _ALIASES[cmd_name]), cmd_name)
         if cmd_name not in _MODULES:
             return None
         module = importlib.import_module(f"headworks.cli.commands.{_MODULES[cmd_name]}")
         command = getattr(module, cmd_name.replace("-", "_"), None) or getattr(module, _MODULES[cmd_name])
         assert isinstance(command, click.Command)
-        _apply_deprecations(cmd_name, command)
         if not IS_LINUX:
             disable_linux_commands(command)
         return command
@@ -207,30 +201,6 @@ def _write_sections(formatter: click.HelpFormatter, sections: Mapping[str, Colle
             formatter.write_dl([(name.ljust(width), _SUMMARIES[name]) for name in names])
 
 
-def _hidden_alias(command: click.Command | None, name: str) -> click.Command:
-    assert command is not None
-    alias = copy.copy(command)
-    alias.name, alias.hidden = name, True
-    return alias
-
-
-def _apply_deprecations(name: str, command: click.Command) -> None:
-    """Add the deprecated names of a command's subcommands, and hide the other deprecations. Idempotent."""
-    for old, replaced in deprecations.ALL_COMMANDS.items():
-        if not old.startswith(f"hw {name} "):
-            continue
-        *path, last = old.split()[2:]
-        owner: Any = command
-        for word in path:
-            owner = owner.commands[word]
-        if last.startswith("-"):
-            next(option for option in owner.params if last in option.opts).hidden = True
-        elif old in deprecations.SUPERSEDED_COMMANDS:
-            owner.commands[last].hidden = True
-        else:
-            owner.add_command(_hidden_alias(owner.commands[replaced.by.split()[-1]], last))
-
-
 @click.command(cls=Commands, context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110})
 @home_option
 @node_option
@@ -263,7 +233,6 @@ def main(argv: Sequence[str] | None = None, group: click.Command = hw, cli: CliC
                 print_lines(format_response({"schema": "hw.error/1", **error.to_dict()}, cli.form))
         return report(error)
     except click.UsageError as error:
-        _drop_deprecated_suggestions(error)
         error.show()
         return Exit.USAGE
     except click.ClickException as error:
@@ -289,12 +258,6 @@ def main(argv: Sequence[str] | None = None, group: click.Command = hw, cli: CliC
         failure = _foreign_home_error(cli, error) or _deleted_cwd_error(error) or Error(f"cannot {about}: {reason}")
         _add_user_hint(cli, failure)
         return report(failure)
-
-
-def _drop_deprecated_suggestions(error: click.UsageError) -> None:
-    """Click also suggests hidden commands and options."""
-    if error.ctx is not None and (names := getattr(error, "possibilities", None)):
-        names[:] = [name for name in names if f"{error.ctx.command_path} {name}" not in deprecations.ALL_COMMANDS]
 
 
 def _add_user_hint(cli: CliContext, error: Error) -> None:

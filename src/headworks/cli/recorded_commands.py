@@ -11,7 +11,6 @@ import click
 from headworks.cli.declaration import Declaration, declaration_of
 from headworks.errors import Conflict, Denied, Error, NotFound, Refused
 from headworks.exit_codes import Exit, OutputClosed
-lazy from headworks import deprecations
 lazy from headworks.client.changes import DirectChange
 lazy from headworks.foundation.addresses import strip_credentials
 
@@ -42,13 +41,12 @@ def subjects_of(parameters: Mapping[str, Any]) -> list[str]:
 
 
 def command_name(context: click.Context) -> str:
-    """The current name of a command, such as `topic rm`."""
+    """The full name of a command, such as `topic rm`."""
     words: list[str] = []
     while context.parent is not None:
         words.insert(0, str(context.command.name))
         context = context.parent
-    name = " ".join(["hw", *words])
-    return (deprecations.COMMANDS[name].by if name in deprecations.COMMANDS else name).removeprefix("hw ")
+    return " ".join(words)
 
 
 class CommandRecord:

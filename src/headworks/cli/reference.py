@@ -10,7 +10,6 @@ from pathlib import Path
 
 import click
 
-from headworks import deprecations
 from headworks.cli.main import COMMANDS, hw
 from headworks.exit_codes import Exit
 
@@ -49,9 +48,6 @@ def command_page() -> str:
                 command = hw.get_command(context, name)
                 assert command is not None
                 parts += _sections(command, click.Context(command, parent=context, info_name=name))
-    rows = [f"| `{old}` | `{new.by}` | {new.version} |" for old, new in deprecations.ALL_COMMANDS.items()]
-    parts += ["## Deprecated spellings", "These keep working, with unchanged output and exit status."]
-    parts.append("\n".join(["| deprecated | replacement | since |", "|---|---|---|", *rows]))
     return "\n\n".join(parts) + "\n"
 
 
@@ -70,8 +66,7 @@ def _sections(command: click.Command, context: click.Context) -> Iterator[str]:
         for name in command.list_commands(context):
             subcommand = command.get_command(context, name)
             assert subcommand is not None
-            if not subcommand.hidden:
-                yield from _sections(subcommand, click.Context(subcommand, parent=context, info_name=name))
+            yield from _sections(subcommand, click.Context(subcommand, parent=context, info_name=name))
 
 
 def _argument(argument: click.Argument) -> str:

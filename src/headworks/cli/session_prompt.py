@@ -64,7 +64,7 @@ def commands_of(command: str) -> list[str]:
     context = click.Context(hw)
     group = hw.get_command(context, command)
     subcommands = group.commands if isinstance(group, click.Group) else {}
-    return sorted(name for name, subcommand in subcommands.items() if not subcommand.hidden)
+    return sorted(subcommands)
 
 
 def _keys() -> KeyBindings:

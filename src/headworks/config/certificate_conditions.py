@@ -87,6 +87,6 @@ def _client_certificates(unit: UnitSpec) -> Iterator[_Use]:
     for number, address in enumerate(unit.stage.addresses):
         with suppress(ValueError):
             options = parse_address(address).options if "cert" in address else {}
-            if name := options.get("cert") or options.get("certificate") or options.get("sslcert"):
+            if name := options.get("certificate") or options.get("sslcert"):
                 label = f"the stage {short(unit.full_name)}"
                 yield _Use(f"{unit.full_name}:{number}", label, Path(unit.directory, name), (unit.full_name,))

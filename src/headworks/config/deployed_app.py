@@ -99,7 +99,6 @@ class LoadedApp:
     warnings: tuple[Diagnostic, ...] = ()
     tests: Mapping[str, Sequence[Sequence[str]]] = field(default_factory=dict)
     secrets: frozenset[str] = frozenset()  # to generate if they are missing
-    deprecations: tuple[Diagnostic, ...] = ()
     node_list_files: tuple[str, ...] = ()  # like `files`: those whose rows are assigned to nodes
 
     @property
@@ -196,7 +195,6 @@ def load_app(directory: Path, around: PlatformContext, checks: Checks) -> Loaded
         tuple(sorted(report.warnings)),
         loaded.tests,
         frozenset(loaded.secrets),
-        deprecations=tuple(sorted(report.deprecations)),
         node_list_files=tuple(os.path.relpath(path, directory) for path in sorted(report.node_list_files)),
     )
 

@@ -108,7 +108,6 @@ class Loaded:
     layers: tuple[str, ...] = ()  # the `files` that the user named; the rest are included
     folders: tuple[str, ...] = ()  # directories searched by `include:` patterns
     provisioning: Provisioning = field(default_factory=Provisioning, repr=False)
-    deprecations: tuple[Diagnostic, ...] = ()  # only `hw validate` shows them
     list_files: tuple[str, ...] = ()  # of `hosts` and `tags`
 
     @cached_property
@@ -308,7 +307,6 @@ class Loading:
                 self.replicated,
                 {client.secret for client in bindings.replica_clients(units.values())},
             ),
-            tuple(sorted(self.report.deprecations)),
             list_files=tuple(sorted(self.report.list_files)),
         )
 
@@ -362,7 +360,7 @@ class Loading:
             self.pools = build_pools(declared, settings.pools)
             self.pool_names = set(_mapping(rest.get("pools")).entries)
             self.alerts = build_alerts(declared, settings.alerts)
-            _note_literal_passwords(_mapping(rest.get("backup")).only(["to"]), self.report)
+            _warn_of_literal_passwords(_mapping(rest.get("backup")).only(["to"]), self.report)
             self.outbound = build_outbound(declared, settings.outbound, self.checks)
             self.sql = build_sql(declared, settings.sql, self.checks)
             self.console = build_console(declared, settings.console)
@@ -476,7 +474,7 @@ class Loading:
             self.report.add(unit.keys[stray], f"`{stray}` requires `use`", hint, width=len(stray))
             unit = unit.only(unit.entries.keys() - {stray})
         if section == "stages":
-            _note_literal_passwords(unit.only(["from", "to", "lookup"]), self.report)
+            _warn_of_literal_passwords(unit.only(["from", "to", "lookup"]), self.report)
         settings, invalid = validate_section(model, unit, context)
         calendars = self.calendars[app.name]
         declared = Declared(app.name, name, kind, location, unit, settings, invalid, zone, context, calendars)
@@ -582,14 +580,14 @@ class Loading:
         self.names.add(f"{app.name}/{name}")
 
 
-def _note_literal_passwords(addresses: MappingNode, report: Report) -> None:
-    """Other addresses reject a literal password. These have always accepted one, so only `hw validate` reports it."""
+def _warn_of_literal_passwords(addresses: MappingNode, report: Report) -> None:
+    """The addresses of stages and backups accept a literal password, which other addresses reject."""
     for _, leaf in _leaves(addresses, ()):
         for node in leaf.items if isinstance(leaf, SequenceNode) else [leaf]:
             if has_literal_password(text_of(node)):
-                message = "a literal password is deprecated because the configuration is stored"
+                message = "a literal password is stored unencrypted with the configuration"
                 hint = "run `hw secret set NAME`, and write ${secret:NAME} in its place"
-                report.deprecate(node.location, message, hint)
+                report.warn_unquoted(node.location, message, hint)
 
 
 def _not_a_map_error(kind: Kind, name: str, node: Node) -> tuple[str, str]:

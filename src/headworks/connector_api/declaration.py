@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 from urllib.parse import unquote
 
-from headworks import deprecations
 from headworks.connector_api.lists.formats import HostsFormat, TagsFormat
 from headworks.foundation.durations import duration
 from headworks.model.stage.specs import Address
@@ -172,6 +171,6 @@ def split_path(text: str, declared: Collection[str], subject: str) -> tuple[str,
     """Like `split_options`, but reject undeclared options."""
     location, options = split_options(text, declared)
     if unknown := location.partition("?")[2]:
-        allowed = ", ".join(sorted(set(declared).difference(deprecations.TLS_OPTIONS)))
+        allowed = ", ".join(sorted(declared))
         raise ValueError(f"`{unknown.partition('=')[0]}` is not an option of {subject}; allowed: {allowed}")
     return location, options

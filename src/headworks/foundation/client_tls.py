@@ -9,11 +9,10 @@ from contextlib import suppress
 from typing import NamedTuple
 lazy import ssl
 
-from headworks.deprecations import TLS_OPTIONS
 from headworks.errors import Refused
 from headworks.native.ca_bundles import system_bundle
 
-FILE_OPTIONS = ("ca", "certificate", "key", *TLS_OPTIONS)
+FILE_OPTIONS = ("ca", "certificate", "key")
 
 
 class ClientTls(NamedTuple):
@@ -27,8 +26,7 @@ class ClientTls(NamedTuple):
     @classmethod
     def from_options(cls, options: Mapping[str, str]) -> ClientTls:
         """Read the options of an address."""
-        renamed = {replaced.by: options.get(old, "") for old, replaced in TLS_OPTIONS.items()}
-        ca, certificate, key = (options.get(name) or renamed.get(name, "") for name in ("ca", "certificate", "key"))
+        ca, certificate, key = (options.get(name, "") for name in FILE_OPTIONS)
         return cls(ca, certificate, key, options.get("check_host") != "false")
 
     def context(self, server: str, *, with_system_cas: bool = False, additional_cas: str = "") -> ssl.SSLContext:

@@ -12,7 +12,7 @@ import pytest
 from headworks.config import Checks, explain, json_schema, load
 from headworks.config.reading.diagnostics import Report
 from headworks.config.reading.yaml_nodes import MappingNode, plain, read
-from headworks.config.schema.describe import description, generated, takes
+from headworks.config.schema.describe import generated, takes
 from headworks.config.schema.field_lookup import fields_of, section_of
 from headworks.config.schema.platform import Application, Platform
 from headworks.config.schema.section import Section
@@ -181,7 +181,7 @@ def test_the_reference_covers_every_key() -> None:
     for shape in SHAPES:
         for name, field in fields_of(shape).items():
             rows = [row for row in page.splitlines() if row.startswith(f"| `{name}` |")]
-            assert any(row.endswith(f"| {description(field)} |") for row in rows), f"{shape.__name__}.{name}"
+            assert any(row.endswith(f"| {field.description} |") for row in rows), f"{shape.__name__}.{name}"
 
 
 def test_required_keys_are_marked() -> None:

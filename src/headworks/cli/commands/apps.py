@@ -19,10 +19,10 @@ import click
 import headworks
 from headworks.cli.commands.app_variables import set_variables
 from headworks.cli.commands.rebuild import rebuild, with_rebuild
-from headworks.cli.commands.self_update import self_update, show_update, version_options
+from headworks.cli.commands.self_update import self_update, show_update
 from headworks.cli.context import CliContext
 from headworks.cli.declaration import declare
-from headworks.cli.options import allow_move, output_options, timeout, upgrade_options
+from headworks.cli.options import Seconds, allow_move, output_options, timeout, upgrade_options
 from headworks.cli.releases.release_records import fetch_records, records_table
 from headworks.cli.text import Display, columns
 from headworks.client import CHANGE_S, Answer, Client
@@ -32,8 +32,8 @@ from headworks.errors import Error, NotFound, Refused
 from headworks.exit_codes import Exit
 from headworks.foundation.control_characters import strip_controls
 from headworks.home import Layout
+from headworks.host.platform_versions import HEALTHY_FOR_S, note, versions_of
 from headworks.host.platform_versions import history as platform_history
-from headworks.host.platform_versions import note, versions_of
 from headworks.model.limits import NAME
 from headworks.model.releases.releases import OF_FILES, OF_PLATFORM, source_label, untested_note
 from headworks.names import short_names, without_app
@@ -267,7 +267,6 @@ app.add_command(set_variables)
     in_app=True,
     recorded="by_api",
     linux_feature="releases",
-    admin_parameters=("installed",),
     package_parameter="app",
 )
 @click.command()
@@ -278,7 +277,8 @@ app.add_command(set_variables)
 @click.option("--cancel", "control", flag_value="cancel", help="Cancel the rolling update and roll back.")
 @click.option("--wait", "only_wait", is_flag=True, help="Only wait for the latest deployment and report its result.")
 @allow_move
-@version_options
+# The node script of 0.6.0 passes this option to the nodes that it updates, whichever version they run.
+@click.option("--healthy-for", "healthy_for_s", type=Seconds(min=0), default=HEALTHY_FOR_S, hidden=True)
 @upgrade_options
 @click.pass_obj
 def upgrade(cli: CliContext, /, app: str | None, release: str | None, control: str | None, **options: Any) -> None:
@@ -293,11 +293,11 @@ def upgrade(cli: CliContext, /, app: str | None, release: str | None, control: s
     Without APP, or with a version or path in its place, this command is equivalent to `hw self-update`.
     """
     only_wait, body = options.pop("only_wait"), _release_body(release, options.pop("allow_move"))
-    if app is None or _is_platform(app) or options["installed"]:
+    if app is None or _is_platform(app):
         if control is not None or only_wait:
             hint = "run `hw rollback headworks` to restore the previous version"
             raise Refused(f"cannot {control or 'wait for'} an upgrade of Headworks itself", hint=hint)
-        source = release if app == OF_PLATFORM and not options["installed"] else app
+        source = release if app == OF_PLATFORM else app
         click.get_current_context().invoke(self_update, source=source, **options)
         return
     if only_wait:

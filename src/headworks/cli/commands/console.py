@@ -15,12 +15,11 @@ from headworks.client import ANY_BYTES, Client
 from headworks.client.responses import AccessList, GivenAccess
 
 START_TIMEOUT_S = 60.0  # allows for a first start on a busy machine
-VIEWER = click.option("--viewer", is_flag=True, help="Grant read-only access.")
 
 
 @declare(role="viewer", recorded="by_api")
 @click.group(invoke_without_command=True)
-@VIEWER
+@click.option("--viewer", is_flag=True, help="Grant read-only access.")
 @output_options
 @click.pass_context
 def console(context: click.Context, viewer: bool) -> None:
@@ -39,24 +38,6 @@ def console(context: click.Context, viewer: bool) -> None:
         is_local = response["url"].startswith(("http://127.", "http://localhost", "http://[::1]"))
         advice = "; for remote access, forward the port with ssh -L" if is_local else ""
         cli.message(f"this single-use link expires in 10 minutes{advice}", "dim")
-
-
-@declare(role="admin", recorded="by_api")
-@console.command()
-@click.argument("name")
-@VIEWER
-@output_options
-@click.pass_obj
-def token(cli: CliContext, name: str, viewer: bool) -> None:
-    """Create a console access token for this server.
-
-    Deprecated: use `hw access add NAME --role ROLE --token`, whose tokens a restore does not revive.
-
-    The token is printed only once and is valid until you remove it. Requests made with it are recorded under NAME.
-    """
-    body = {"name": name, "role": "viewer" if viewer else "operator"}
-    response = cli.client().fetch(GivenAccess, "POST", "/v1/console/access", body)
-    cli.show(response, lambda data, _: [data["secret"]], lambda data: [data["secret"]])
 
 
 @declare(role="admin", recorded=None)

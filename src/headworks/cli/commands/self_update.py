@@ -1,6 +1,5 @@
 """`hw self-update`: switch a platform to another version of Headworks. See `operations/self_update/`."""
 
-from collections.abc import Callable
 from typing import Any
 
 import click
@@ -24,29 +23,22 @@ lazy from headworks.operations.self_update.installed import (
 lazy from headworks.operations.self_update.upgrade import plan_lines, upgrade
 
 
-def version_options[Function: Callable[..., Any]](function: Function) -> Function:
-    """Add `--healthy-for` and `--installed`, which `hw upgrade` also accepts."""
-    function = click.option(
-        "--installed",
-        is_flag=True,
-        help="Switch to the version installed by apt, a bundle, pip, pipx, uv or `git pull`.",
-    )(function)
-    return click.option(
-        "--healthy-for",
-        "healthy_for_s",
-        type=Seconds(min=0),
-        default=HEALTHY_FOR_S,
-        metavar="SECONDS",
-        help=f"How long a new Headworks version must stay healthy to be accepted (default: {HEALTHY_FOR_S:g}).",
-    )(function)
-
-
 @declare(role="admin", recorded="by_command", linux_feature="self-update", package_parameter="source")
 @click.command("self-update")
 @click.argument("source", required=False, metavar="[VERSION|BUNDLE|WHEEL|./CLONE]")
 @other_node
 @click.option("--abort", is_flag=True, help="With --node: give up an unfinished update, and stop updating nodes later.")
-@version_options
+@click.option(
+    "--healthy-for",
+    "healthy_for_s",
+    type=Seconds(min=0),
+    default=HEALTHY_FOR_S,
+    metavar="SECONDS",
+    help=f"How long a new Headworks version must stay healthy to be accepted (default: {HEALTHY_FOR_S:g}).",
+)
+@click.option(
+    "--installed", is_flag=True, help="Switch to the version installed by apt, a bundle, pip, pipx, uv or `git pull`."
+)
 @upgrade_options
 @click.pass_obj
 def self_update(cli: CliContext, /, source: str | None, installed: bool, abort: bool, **options: Any) -> None:

@@ -1,14 +1,13 @@
 """`hw validate`: checking the files of a platform or an app."""
 
 import os
-import sys
 from pathlib import Path
 
 import click
 lazy import msgspec
 
 from headworks.cli.commands.configuration import files, layers, print_warnings, read
-from headworks.cli.context import CliContext, terminal_width
+from headworks.cli.context import CliContext
 from headworks.cli.declaration import declare
 from headworks.cli.options import output_options
 from headworks.client import Answer
@@ -45,8 +44,6 @@ def validate(
 
     Reports all errors with their locations and exits with status 2 if there are any. PATH may also be a directory with
     an app.yaml, which is checked against the running units as `hw deploy` would check it.
-
-    Also reports deprecated spellings, which do not affect the exit status.
     """
     app = None if path is None or more else app_directory(path)
     offline = offline or bool(platform_files)
@@ -69,13 +66,15 @@ def validate(
             cli.show(report, lambda *_: ())
         raise
     response: Answer = {
-        "schema": "hw.validate/1", "valid": True, "platform": loaded.spec.name, "digest": loaded.spec.digest, "files":
-        list(loaded.files), "units": sorted(loaded.spec.units), "warnings": [warning.render() for warning in
-        loaded.warnings], "deprecations": [notice.render() for notice in loaded.deprecations],
-    }  # fmt: skip
+        "schema": "hw.validate/1",
+        "valid": True,
+        "platform": loaded.spec.name,
+        "digest": loaded.spec.digest,
+        "files": list(loaded.files),
+        "units": sorted(loaded.spec.units),
+        "warnings": [warning.render() for warning in loaded.warnings],
+    }
     print_warnings(cli, loaded)
-    for notice in loaded.deprecations:
-        cli.message(notice.render(terminal_width(sys.stderr)), "yellow")
     cli.show(
         response,
         lambda data, _: [f"{', '.join(data['files'])}: valid, {pluralize(len(data['units']), 'unit')}"],
@@ -111,4 +110,4 @@ def _read_app(directory: str, context: PlatformContext) -> Loaded:
     app = load_shown(Path(directory).resolve(), directory, context, checks)
     spec = msgspec.structs.replace(app.spec, digest=config_digest(app.spec))
     paths = tuple(os.path.join(directory, file) for file in app.files)
-    return Loaded(spec, paths, app.warnings, deprecations=app.deprecations)
+    return Loaded(spec, paths, app.warnings)

@@ -14,7 +14,6 @@ from typing import Any
 
 import click
 
-from headworks import deprecations
 from headworks.cli.context import CliContext
 from headworks.cli.declaration import Declaration, declaration_of
 from headworks.cli.main import Commands, hw
@@ -50,8 +49,6 @@ class GuardedCommands(Commands):
         return command and self._guarded(command, cmd_name)
 
     def _guarded(self, original: click.Command, name: str) -> click.Command:
-        if replaced := deprecations.COMMANDS.get(f"hw {name}"):
-            name = replaced.by.removeprefix("hw ")
         command = copy.copy(original)
         command.params = list(map(copy.copy, original.params))
         for parameter in filter(_is_path, command.params):

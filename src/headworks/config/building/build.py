@@ -15,7 +15,7 @@ from headworks.config.building.containers import build_container
 from headworks.config.building.data import build_data
 from headworks.config.building.data_triggers import build_watch
 from headworks.config.building.declared import Declared
-from headworks.config.building.limits import build_affinity, build_resource_limits, build_rlimits
+from headworks.config.building.limits import build_resource_limits, build_rlimits
 from headworks.config.building.placement import build_placement
 from headworks.config.building.policies import (
     build_health,
@@ -67,7 +67,7 @@ def build_unit(declared: Declared) -> UnitSpec:
         health=build_health(declared),
         restart=build_restart(declared),
         stop=settings.stop.to_spec(Stop, command=_stop_command(declared)),
-        cpus=build_affinity(declared),
+        cpus=tuple(declared.settings.cpu_affinity),
         limits=build_rlimits(declared),
         resources=build_resource_limits(declared),
         success_exit=exit_codes(declared, settings.success_exit, "success_exit"),

@@ -1,7 +1,6 @@
 """Builds the address of the cluster store from `engines: {store: …}`: embedded, or an external server."""
 
 from pathlib import Path
-from urllib.parse import parse_qs
 
 from headworks.config.building.declared import Declared
 from headworks.config.building.host_checks import Checks
@@ -23,7 +22,6 @@ def build_store(declared: Declared, written: str, checks: Checks) -> str:
     for message, hint in address_problems(address):
         declared.refuse(KEY_PATH, message, hint)
         return address
-    declared.deprecate_tls_options(KEY_PATH, parse_qs(address.partition("?")[2]))
     if checks.machine and (missing := missing_client(address)) and not installer.can_install():
         declared.refuse(KEY_PATH, *missing)
     if checks.home is not None:

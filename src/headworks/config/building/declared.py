@@ -5,7 +5,7 @@ Read next: `build.py`, which builds the unit's spec from this; `policies.py` for
 
 import os
 import re
-from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 from msgspec import Struct, field
@@ -18,7 +18,6 @@ from headworks.config.reading.yaml_nodes import MappingNode
 from headworks.config.schema.proxy import HttpProxy
 from headworks.config.schema.units import Service, Task
 from headworks.config.schema.validate import ValidationContext, find_node, report_variable, warn_of_passwords
-from headworks.deprecations import ALL_COMMANDS, TLS_OPTIONS, Replaced, deprecated_commands
 from headworks.foundation.regexes import regex
 from headworks.model.specs import Kind
 from headworks.model.stage.specs import StoredLists
@@ -96,18 +95,6 @@ class Declared(Struct, frozen=True):
         location, width = self.at(path)
         self.context.report.warn(location, message, hint, width=width)
 
-    def deprecate(self, path: Sequence[str | int], old: str, replaced: Replaced) -> None:
-        """Report a deprecated spelling in the value under `path`."""
-        self.context.report.deprecate(self.at(path)[0], *replaced.notice(old))
-
-    def deprecate_tls_options(self, path: Sequence[str | int], options: Container[str]) -> None:
-        """Report the deprecated names among the options of an address."""
-        for old, replaced in TLS_OPTIONS.items():
-            if old in options and replaced.by in options:
-                self.refuse(path, *replaced.conflict(old))
-            elif old in options:
-                self.deprecate(path, old, replaced)
-
     def at(self, path: Sequence[str | int], *, key: bool = False) -> tuple[Location, int]:
         """The location and width of a value, or of its key."""
         node, location, width = find_node(self.node, path)
@@ -130,8 +117,6 @@ class Declared(Struct, frozen=True):
         for index in range(len(words)):
             if not (self.proxy and words[index] == PORT_VARIABLE) and (warning := _argument_warning(words, index)):
                 self.warn((*path, index), *warning)
-        for old in deprecated_commands(words):
-            self.deprecate((*path, 1), old, ALL_COMMANDS[old])
         resolved = tuple(self.text(word, *path, index) for index, word in enumerate(words))
         if words[0] and not resolved[0]:
             self.refuse(

@@ -106,9 +106,7 @@ def check_host(units: Iterable[tuple[Declared, UnitSpec]], checks: Checks, other
             driver_stages.append((declared, spec.stage))
         if spec.cpus and spec.cpus[-1] >= cpu_count:
             declared.refuse(
-                ("cpus" if declared.settings.cpus else "cpu_affinity",),
-                f"CPU {spec.cpus[-1]} does not exist",
-                f"this machine has CPUs 0 to {cpu_count - 1}",
+                ("cpu_affinity",), f"CPU {spec.cpus[-1]} does not exist", f"this machine has CPUs 0 to {cpu_count - 1}"
             )
         for files in env_files_of(spec, checks.home or "/"):
             env_files.setdefault(files, []).append(declared)

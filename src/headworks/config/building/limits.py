@@ -27,17 +27,6 @@ def build_rlimits(declared: Declared) -> dict[str, tuple[int, int]]:
     return {UnitLimits.model_fields[name].alias or name: getattr(limits, name) for name in names}
 
 
-def build_affinity(declared: Declared) -> tuple[int, ...]:
-    """Return the CPUs that the unit may run on; empty for all."""
-    settings = declared.settings
-    if len(settings.cpus) == 1:
-        number = settings.cpus[0]
-        quota = f", or `limits: {{cpus: {number}}}` for a quota" if number else ""
-        message = f"`cpus: {number}` runs the unit only on CPU number {number}"
-        declared.warn(("cpus",), message, f"write `cpu_affinity: {number}` to keep this meaning{quota}")
-    return tuple(settings.cpu_affinity)
-
-
 def build_resource_limits(declared: Declared) -> ResourceLimits | None:
     """Return the cgroup limits, or None if there are none."""
     limits = declared.settings.limits

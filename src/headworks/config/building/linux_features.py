@@ -24,7 +24,6 @@ FILE_FEATURES = {
 }
 UNIT_FEATURES = {
     "cpu_affinity": "CPU affinity",
-    "cpus": "CPU affinity",
     "data.size": "volumes",
     "data.volume": "volumes",
     "group": "units of other users",

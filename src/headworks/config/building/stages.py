@@ -258,7 +258,6 @@ def _address(declared: Declared, written: str, *path: str | int) -> str:
             declared.warn(path, f"the option `{name}` has no effect on a {role}", "remove it")
     if warning := connector.warn(address):
         declared.warn(path, warning.message, warning.hint)
-    declared.deprecate_tls_options(path, address.options)
     if problem := connector.problem(address, unresolved_options(text, address)):
         hint = did_you_mean(*problem.misspelled) if problem.misspelled else problem.hint
         declared.refuse(path, problem.message, hint)

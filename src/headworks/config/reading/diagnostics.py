@@ -117,7 +117,6 @@ class Report(Struct):
     lines: dict[str, list[str]] = field(default_factory=dict)
     errors: dict[Diagnostic, None] = field(default_factory=dict)
     warnings: dict[Diagnostic, None] = field(default_factory=dict)
-    deprecations: dict[Diagnostic, None] = field(default_factory=dict)
     unreadable: set[Location] = field(default_factory=set)  # other errors there are not reported
     folders: dict[str, str] = field(default_factory=dict)
     list_files: set[str] = field(default_factory=set)  # the paths of `hosts` and `tags`
@@ -136,9 +135,9 @@ class Report(Struct):
         """Record a warning about something that is valid but probably unintended."""
         self.warnings[self._make_diagnostic(location, message, hint, width)] = None
 
-    def deprecate(self, location: Location, message: str, hint: str) -> None:
-        """Record a deprecated spelling for `hw validate`. Its line is not quoted, because it may hold a password."""
-        self.deprecations[Diagnostic(location.file, location.line, location.col, message, hint)] = None
+    def warn_unquoted(self, location: Location, message: str, hint: str) -> None:
+        """Record a warning without quoting its line, which holds a password."""
+        self.warnings[Diagnostic(location.file, location.line, location.col, message, hint)] = None
 
     def raise_errors(self) -> None:
         """Raise ConfigError with all errors in source order, if there are any."""

@@ -3,7 +3,7 @@
 One rule applies throughout: **maps merge, lists and scalars replace, and `key: null` removes an inherited value.**
 Precedence rises from included files through earlier `-f` files to later ones, and from base classes to the unit. The
 exception is a map that selects one of several kinds (`ready:`, `health:`, a trigger), where the upper kind replaces the
-lower one. A deprecated key and its replacement override each other.
+lower one.
 
 Merged nodes keep their locations, so errors and `hw config --origin` point to the line that set a value. An included
 file with `app: NAME` is not a layer but a separate app, whose units see the platform's variables and classes, but
@@ -26,7 +26,6 @@ from headworks.config.reading.locate import file_of
 from headworks.config.reading.regular_files import read_regular_file
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.yaml_nodes import TEXT_BYTES_MAX, MappingNode, Node, ScalarNode, SequenceNode, read
-from headworks.deprecations import UNIT_KEYS
 from headworks.errors import Refused
 from headworks.model.escaping import escape
 
@@ -35,7 +34,6 @@ MAIN = "main"  # the app of the units in platform.yaml
 UNIT = "<unit>"  # for `merge`, in place of the name of a unit or class
 
 _UNIT_SECTIONS = ("services", "tasks", "stages", "classes")
-_SPELLINGS = {name: (old, new.by) for old, new in UNIT_KEYS.items() for name in (old, new.by)}
 _KINDS = {
     "ready": {"spawned", "alive", "notify", "fd", "log", "http", "tcp", "exec"},
     "health": {"http", "tcp", "exec"},
@@ -97,11 +95,7 @@ def merge(lower: Node | None, upper: Node, key: str = "") -> Node:
         for name in kinds:
             merged.entries.pop(name, None)
     for name, node in upper.entries.items():
-        spellings = _SPELLINGS.get(name, (name,)) if key == UNIT else (name,)
-        for spelling in spellings:
-            if spelling not in upper.entries:
-                merged.entries.pop(spelling, None)
-        if isinstance(node, ScalarNode) and node.value is None and not lower.entries.keys().isdisjoint(spellings):
+        if isinstance(node, ScalarNode) and node.value is None and name in lower.entries:
             merged.entries.pop(name, None)
         else:
             child_key = UNIT if key in _UNIT_SECTIONS else name

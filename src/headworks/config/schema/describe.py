@@ -32,11 +32,8 @@ from headworks.config.schema.dashboards import ComparedField, Dashboard, Dashboa
 from headworks.config.schema.data import Data, DataSnapshot
 from headworks.config.schema.data_triggers import DataTrigger, FileTrigger
 from headworks.config.schema.field_lookup import (
-    accepted_fields,
     choices,
-    deprecated_keys,
     fields_of,
-    replacement,
     section_of,
     type_below,
     union_members,
@@ -107,14 +104,6 @@ class _NestedSections(GenerateJsonSchema):
             return super().generate_inner(schema)
         section.model_rebuild()
         return super().generate_inner(section.__pydantic_core_schema__)
-
-    def model_schema(self, schema: Any) -> JsonSchemaValue:
-        """Mark deprecated keys, which editors then accept but do not suggest."""
-        generated = super().model_schema(schema)
-        for key in deprecated_keys(schema["cls"]):
-            text = description(accepted_fields(schema["cls"])[key])
-            generated["properties"][key] |= {"deprecated": True, "description": text}
-        return generated
 
     def field_title_should_be_set(self, schema: Any) -> bool:
         """A section has its own title."""
@@ -240,7 +229,7 @@ def _walk(start: type[Section], keys: list[str]) -> tuple[Any, FieldInfo | None]
     field: FieldInfo | None = None
     for key in keys:
         section = _shape_in(annotation)
-        field = accepted_fields(section).get(key) if section and not _is_map(annotation) else None
+        field = fields_of(section).get(key) if section and not _is_map(annotation) else None
         annotation = type_below(annotation, key)
         if annotation is None:
             return None
@@ -337,17 +326,10 @@ def _range(field: FieldInfo) -> str:
     return "".join(f" {words[name]} {limits[name]:,}" for name in words if name in limits)
 
 
-def description(field: FieldInfo) -> str:
-    """A field's description, with the version that added or deprecated it."""
-    if replaced := replacement(field):
-        return f"Replaced by `{replaced.by}` in {replaced.version}. {field.description}"
-    return f"{field.description}"
-
-
 def _explain_field(path: str, annotation: Any, field: FieldInfo | None) -> str:
     rows = [path]
     if field is not None:
-        rows += [f"  {description(field)}", f"  type: {takes(field)}"]
+        rows += [f"  {field.description}", f"  type: {takes(field)}"]
         rows += ["  required"] if field.is_required() else []
         rows += [f"  default: {text}"] if (text := default_text(field)) else []
     inner = annotation
@@ -408,18 +390,12 @@ def page() -> str:
             f"{level} {title}\n\n{cleandoc(section.__doc__ or '')}\n\n"
             "| Key | Type | Default | Description |\n|---|---|---|---|\n" + "\n".join(rows)
         )
-    deprecated = dict.fromkeys(
-        f"| `{key}` | {description(accepted_fields(section)[key])} |"
-        for _, section, _ in sections
-        for key in deprecated_keys(section)
-    )
-    parts.append("\n".join([_DEPRECATED, *deprecated]))
     return "\n\n".join([*parts, _TAIL]) + "\n"
 
 
 def _row(name: str, field: FieldInfo) -> str:
     text = "required" if field.is_required() else f"`{default}`" if (default := default_text(field)) else ""
-    return f"| `{name}` | {takes(field)} | {text} | {description(field)} |"
+    return f"| `{name}` | {takes(field)} | {text} | {field.description} |"
 
 
 _HEAD = """# Configuration
@@ -434,13 +410,6 @@ Editors with JSON Schema support can validate the file and complete its keys. Sa
 `hw explain --json-schema > platform.schema.json`, and start `platform.yaml` with the line
 `# yaml-language-server: $schema=platform.schema.json`. `hw init` does both. Regenerate the schema after updating
 Headworks."""
-
-_DEPRECATED = """## Deprecated keys
-
-These keys keep working. `hw validate` reports where a file uses them.
-
-| Key | Description |
-|---|---|"""
 
 _TAIL = """## Value types
 

@@ -5,7 +5,6 @@ Read next: `validate.py`, which uses it to list valid keys in errors, and `descr
 
 import types
 from collections.abc import Iterator
-from functools import cache
 from typing import Annotated, Any, Literal, Union, get_args, get_origin
 
 from pydantic.fields import FieldInfo
@@ -13,7 +12,6 @@ from pydantic.fields import FieldInfo
 from headworks.config.schema.platform import LATER, MISPLACED_KEYS
 from headworks.config.schema.section import Section
 from headworks.config.schema.units import Class, Service, Task
-from headworks.deprecations import Replaced
 
 
 def union_members(annotation: Any) -> Iterator[Any]:
@@ -38,24 +36,8 @@ def choices(annotation: Any) -> tuple[str, ...]:
 
 
 def fields_of(section: type[Section]) -> dict[str, FieldInfo]:
-    """A section's fields by configuration key, without the deprecated ones."""
-    return {key: field for key, field in accepted_fields(section).items() if not replacement(field)}
-
-
-def accepted_fields(section: type[Section]) -> dict[str, FieldInfo]:
-    """A section's fields by configuration key, including the deprecated ones."""
+    """A section's fields by configuration key."""
     return {field.alias or name: field for name, field in section.model_fields.items()}
-
-
-def replacement(field: FieldInfo) -> Replaced | None:
-    """The key that replaces a deprecated one in the same section."""
-    return next((note for note in field.metadata if isinstance(note, Replaced)), None)
-
-
-@cache
-def deprecated_keys(section: type[Section]) -> dict[str, Replaced]:
-    """A section's deprecated keys with their replacements."""
-    return {key: replaced for key, field in accepted_fields(section).items() if (replaced := replacement(field))}
 
 
 def type_below(annotation: Any, key: str | int) -> Any:
@@ -63,7 +45,7 @@ def type_below(annotation: Any, key: str | int) -> Any:
     for arm in union_members(annotation):
         origin, inner = get_origin(arm), get_args(arm)
         if isinstance(arm, type) and issubclass(arm, Section):
-            field = accepted_fields(arm).get(str(key))
+            field = fields_of(arm).get(str(key))
             if field is not None:
                 return field.annotation
         elif origin is dict:
@@ -76,7 +58,7 @@ def type_below(annotation: Any, key: str | int) -> Any:
 def nested_keys(annotation: Any, prefix: str = "") -> Iterator[tuple[str, FieldInfo]]:
     """Yield every key below a type, with its dotted path. Paths omit the names in maps and the indexes of lists."""
     if isinstance(annotation, type) and issubclass(annotation, Section):
-        for key, field in accepted_fields(annotation).items():
+        for key, field in fields_of(annotation).items():
             yield prefix + key, field
             yield from nested_keys(field.annotation, f"{prefix}{key}.")
     for argument in get_args(annotation):

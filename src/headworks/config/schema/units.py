@@ -35,7 +35,6 @@ from headworks.config.schema.proxy import HttpProxy
 from headworks.config.schema.section import Section, names_as_conditions, one_or_many, scalar_as, scalar_as_flag
 from headworks.config.schema.triggers import Condition, Hours, Texts, Trigger, as_triggers
 from headworks.config.schema.upgrade import Upgrade
-from headworks.deprecations import UNIT_KEYS
 from headworks.model.scheduling.triggers import Condition as AnyCondition
 from headworks.model.specs import Follow, RestartPolicy
 
@@ -363,7 +362,6 @@ class Unit(Section):
     )
     nice: Integer | None = Field(default=None, ge=-20, le=19, description="Scheduling priority: 19 is the lowest.")
     cpu_affinity: Cpus = Field(default=(), description="The CPUs to run on, such as `0-3`. Default: all.")
-    cpus: Annotated[Cpus, UNIT_KEYS["cpus"]] = Field(default=(), description="For a quota, use `limits.cpus`.")
     stdin: Annotated[Literal["null", "fifo"], one_of] = Field(
         default="null",
         description="`fifo` connects stdin to the named pipe `runtime/units/APP/UNIT/NUMBER/stdio/stdin` in the home, "

@@ -20,7 +20,6 @@ from headworks.config.reading.variables import Scope, VariableError
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, SequenceNode, core_value, plain
 from headworks.config.schema.field_lookup import (
     choices,
-    deprecated_keys,
     fields_of,
     is_later,
     other_kind,
@@ -104,27 +103,7 @@ def validate_section[Model: Section](
                 dropped.add(str(detail["loc"][0]))
                 _remove_entry(data, detail["loc"])
         else:
-            _resolve_deprecated(section, (), node, context.report)
             return section, dropped
-
-
-def _resolve_deprecated(value: Any, path: tuple[str | int, ...], root: Node, report: Report) -> None:
-    """Report each deprecated key and copy its value to the replacement, so that builders read only that."""
-    if isinstance(value, (dict, list)):
-        for key, item in value.items() if isinstance(value, dict) else enumerate(value):
-            _resolve_deprecated(item, (*path, key), root, report)
-    elif isinstance(value, Section):
-        for name in value.model_fields_set:
-            _resolve_deprecated(getattr(value, name), (*path, name), root, report)
-        for old, replaced in deprecated_keys(type(value)).items():
-            if old not in value.model_fields_set:
-                continue
-            _, location, width = find_node(root, (*path, old))
-            if replaced.by in value.model_fields_set:
-                report.add(location, *replaced.conflict(old), width=width)
-            else:
-                report.deprecate(location, *replaced.notice(old))
-                vars(value)[replaced.by] = getattr(value, old)  # the model is frozen
 
 
 def _remove_entry(data: dict[str, Any], loc: Sequence[str | int]) -> None:

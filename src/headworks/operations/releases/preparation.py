@@ -363,11 +363,8 @@ def load_shown(path: Path, shown: str, context: PlatformContext, checks: Checks)
         loaded = load_app(path, context, checks)
     except ConfigError as error:
         raise ConfigError([_with_source_paths(diagnostic, f"{path}", shown) for diagnostic in error.errors]) from None
-    warnings, deprecations = (
-        tuple(_with_source_paths(diagnostic, f"{path}", shown) for diagnostic in diagnostics)
-        for diagnostics in (loaded.warnings, loaded.deprecations)
-    )
-    return replace(loaded, warnings=warnings, deprecations=deprecations)
+    warnings = tuple(_with_source_paths(diagnostic, f"{path}", shown) for diagnostic in loaded.warnings)
+    return replace(loaded, warnings=warnings)
 
 
 def build_in_place(source: Source, folder: ReleaseFolder, context: PlatformContext, listener: Listener) -> LoadedApp:

@@ -20,7 +20,6 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 from kazoo.security import make_acl
 from msgspec import Struct
 
-from headworks.deprecations import TLS_OPTIONS
 from headworks.errors import Refused
 from headworks.foundation.client_tls import FILE_OPTIONS, ClientTls
 
@@ -52,7 +51,7 @@ class ZookeeperAddress(Struct, frozen=True):
         if not text.startswith(SCHEME) or not all(map(_is_host, hosts.split(","))):
             raise Refused("cannot parse the ZooKeeper address: a host is missing or invalid", hint=HINT)
         if settings.keys() - SETTINGS:  # the name is not shown, as it may be part of a password
-            hint = f"allowed: {', '.join(sorted(SETTINGS.difference(TLS_OPTIONS)))}"
+            hint = f"allowed: {', '.join(sorted(SETTINGS))}"
             raise Refused("cannot parse the ZooKeeper address: unknown setting", hint=hint)
         if (tls := ClientTls.from_options(settings)).key and not tls.certificate:
             raise Refused("cannot use the ZooKeeper address: it has a key but no certificate", hint="add certificate=…")
