@@ -1,4 +1,4 @@
-"""Describes JSON output, unit environments and channel responses as lines, for comparison with an older version.
+"""Describes JSON output, unit environments and channel responses as lines, for comparison with the previous release.
 
 An example line is `hw ps --json units[].pid int`. `python -m support.answers` starts its own platform and prints them.
 """
@@ -42,9 +42,9 @@ ASKED = (
     "ps", "status", "status web.1", "logs -n 5", "events -n 1000", "why bad", "why web.1", "explain services",
     "config", "graph", "requests", "requests -a", "next", "validate", "plan", "doctor", "sessions", "topic ls",
     "topic describe orders", "topic lag", "topic lag billing", "topic tail orders -n 1", "values ls",
-    "values get plc.level", "store ls /user", "store get /user/a/b", "archive", "debug state", "version",
+    "values get plc.level", "store ls /user", "store get /user/a/b", "rotate-events", "debug state", "version",
     "restart web.1", "reload web", "pause good", "resume good", "start web", "stop web.2", "start web.2",
-    "unhold next", "run good", "run bad", "push web drain", "ps missing", "topic describe missing", "stop bad",
+    "unhold next", "run good", "run bad", "send web drain", "ps missing", "topic describe missing", "stop bad",
     "apply", "up --wait",
 )  # fmt: skip
 

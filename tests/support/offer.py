@@ -1,10 +1,10 @@
-"""Describes this version's public interface as lines of text, for comparison with an older version.
+"""Describes this version's public interface as lines of text, for comparison with the previous release.
 
-Each line is one item: `hw logs option --since TEXT`, `platform.yaml services.*.restart.delay string`. `offers` may only
-grow. `needs`, the required inputs, may only shrink for items that the older version had.
+Each line is one item: `hw logs option --since TEXT`, `platform.yaml services.*.restart.delay string`. Offers may only
+grow. `needs`, the required inputs, may only shrink for items that the release had.
 
-`python -m support.offer` prints the lines of the commit that is checked out. `offers/COMMIT/` holds those of an older
-one, and the output of `answers.py`, `spec_fields.py` and `digest_samples.py` there.
+`python -m support.offer` prints the lines of the commit that is checked out. `offers/COMMIT/` holds those of the
+release, the output of `answers.py` there, and in `removed.txt` the items that have since been removed on purpose.
 """
 
 import importlib
@@ -21,18 +21,29 @@ from typing import Any
 import click
 
 ROOT = Path(__file__).parents[2]
-OLDER = Path(__file__).parent / "offers"
+PINNED = Path(__file__).parent / "offers/9fc39e59"
 MODULES = ("headworks.unit", "headworks.unit.aio", "headworks.unit.topics", "headworks.client", "headworks.errors")
 NEEDS = " needs "  # separates an item from its required input
 
 
-def older(commit: str, name: str) -> set[str]:
-    """The recorded `offer` or `answers` of a commit."""
-    return set(lzma.decompress((OLDER / commit / f"{name}.txt.xz").read_bytes()).decode().splitlines())
+def pinned(name: str) -> set[str]:
+    """The recorded `offer` or `answers` of the previous release."""
+    return set(lzma.decompress((PINNED / f"{name}.txt.xz").read_bytes()).decode().splitlines())
+
+
+def removal_patterns() -> list[re.Pattern[str]]:
+    """The entries of `removed.txt`."""
+    entries = (line for line in (PINNED / "removed.txt").read_text().splitlines() if line and line[0] != "#")
+    return [re.compile(re.escape(entry).replace("…", ".*")) for entry in entries]
+
+
+def listed_as_removed(lines: set[str]) -> set[str]:
+    """The lines that `removed.txt` covers."""
+    return {line for pattern in removal_patterns() for line in filter(pattern.fullmatch, lines)}
 
 
 def broken(before: set[str], now: set[str]) -> list[str]:
-    """The items that were removed or became required since the older version."""
+    """The items that were removed or became required since the release."""
     new = [line for line in now - before if NEEDS in line]
     all_before = "\n" + "\n".join(before)
     needed = [line for line in new if f"\n{line.partition(NEEDS)[0]} " in all_before]

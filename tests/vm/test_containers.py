@@ -179,7 +179,7 @@ def test_an_app_notifies_stops_gracefully_and_is_removed(platform: VmPlatform) -
     platform.vm.write(f"{WORK}/notifier/app.yaml", NOTIFIER)
     platform.vm.write(f"{WORK}/notifier/client.py", CLIENT)
     platform.hw(f"deploy {WORK}/notifier")
-    platform.hw("app remove notifier")
+    platform.hw("app rm notifier")
     eventually(lambda: "notifier" not in containers(platform), "the cleanup")
     assert "stopped once" in platform.hw("logs notifier/client")
     assert not processes(platform, "client.py")
@@ -193,7 +193,7 @@ def test_stdin_and_the_dump_and_stop_commands_reach_the_container(platform: VmPl
     eventually(lambda: logs(platform, "db/server") == ["hello"], "the echo")
     platform.hw(f"backup {backup}")
     assert vm.run(f"tar -xOf {backup} --wildcards '*/server.dump'") == "v1"
-    platform.hw("app remove db")
+    platform.hw("app rm db")
     eventually(lambda: "db.server" not in containers(platform), "the cleanup")
     assert vm.run(f"ls {platform.home}/{Layout.APPS}/db/data/server") == "stopped\n"
 

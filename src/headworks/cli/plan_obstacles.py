@@ -6,17 +6,14 @@ lazy import msgspec
 from headworks.cli.context import CliContext
 from headworks.client import CHANGE_S, Client
 from headworks.client.grant import as_platform
-from headworks.errors import Error, NotFound, from_dict
+from headworks.errors import Error, from_dict
 lazy from headworks.model.specs import PlatformSpec
 
 
 def platform_obstacle(client: Client, spec: PlatformSpec) -> Error | None:
-    """Ask the system process whether it would accept a configuration. Versions before 0.5.0 cannot tell."""
-    try:
-        with as_platform():  # a planner may not apply configurations
-            response = client.call("POST", "/v1/config/check", msgspec.to_builtins(spec), timeout_s=CHANGE_S)
-    except NotFound:
-        return None
+    """Ask the system process whether it would accept a configuration."""
+    with as_platform():  # a planner may not apply configurations
+        response = client.call("POST", "/v1/config/check", msgspec.to_builtins(spec), timeout_s=CHANGE_S)
     return from_dict(response["obstacle"]) if response["obstacle"] else None
 
 

@@ -134,11 +134,8 @@ class WaitForFailing:
 
 
 def is_awaited(unit: UnitShape) -> bool:
-    """Whether `--wait` waits for an instance: a service that should be up, or an on-start task.
-
-    An older system process does not report which tasks are on-start, so all of them count.
-    """
-    return bool(unit["wanted"] == "up" if unit["kind"] == "service" else unit.get("on_start", True))
+    """Whether `--wait` waits for an instance: a service that should be up, or an on-start task."""
+    return unit["wanted"] == "up" if unit["kind"] == "service" else unit["on_start"]
 
 
 def verdict(units: Sequence[UnitShape], failing: Collection[str] = ()) -> tuple[list[UnitShape], list[UnitShape]]:

@@ -45,7 +45,7 @@ from headworks.client.responses import (
 from headworks.errors import Corrupt, Unavailable, from_dict
 from headworks.foundation.http_client import with_query
 from headworks.home import Layout
-from headworks.names import EVERY, is_instance, named_run, on_node, resolve_all, split_node
+from headworks.names import EVERY, is_instance, named_run, on_node, split_node
 lazy from headworks.client.node_output import all_lines
 lazy from headworks.client.offline import platform, reason_of, unavailable_reason, units
 lazy from headworks.client.offline_health import health
@@ -194,9 +194,6 @@ class Client:
     def resolve(self, *words: str) -> list[str]:
         """Expand abbreviations to full instance names. Raises NotFound or Refused."""
         response = self.fetch(Units, "GET", "/v1/units", names=1, name=words)
-        if "names" not in response:  # an older system process still runs
-            known = [name_of(unit) for unit in response["units"]]
-            return list(resolve_all(words, known)) if words else known
         return list(response["names"])
 
     def unit(self, name: str) -> UnitDetail:

@@ -1,6 +1,6 @@
 """The origin of this process's changes, as far as the platform cannot see it: the `sudo` user and the Git commit.
 
-It is sent in a header, which older system processes ignore. `system/api/events/recording.py` adds it to the history.
+It is sent in a header. `system/api/events/recording.py` adds it to the history.
 """
 
 import json

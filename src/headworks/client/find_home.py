@@ -390,7 +390,7 @@ def file_above(folder: Path) -> Path | None:
 
 
 def platform_name(file: Path) -> str | None:
-    """The platform name that a file declares, or None. Provided for external programs."""
+    """The platform name that a file declares, or None."""
     return naming.platform_name(file) or None
 
 

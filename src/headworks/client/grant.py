@@ -75,8 +75,6 @@ def query_holder(home: Path, credential: str) -> GrantHolder:
     with acting_as(credential):
         status, body = Client(home).exchange("GET", "/v1/access/self")
     response = json.loads(body)
-    if status == 404:
-        raise Unavailable("cannot check the grant: the platform runs an older version", code="older_version")
     if status != 200:
         raise from_dict(response)
     return GrantHolder(*(response[field] for field in GrantHolder._fields))
@@ -98,9 +96,7 @@ def identify(home: Path, credential: str) -> GrantHolder:
     """Look up a credential, even while the platform is down. Raises Denied."""
     try:
         return query_holder(home, credential)
-    except Unavailable as error:
-        if error.code == "older_version":  # it receives no revocations
-            raise Denied(error.message, code=error.code) from None
+    except Unavailable:
         return stored_holder(home, credential)
 
 

@@ -2,7 +2,7 @@
 
 The stub beside this module is generated from the API's Structs by `scripts/response_types.py`. Responses are not
 converted, so unknown fields reach `--json`, and commands import nothing from the server. The types describe this
-version: use `get` for a field that older nodes or the offline fallbacks lack.
+version: use `get` for a field that the previous release or the offline fallbacks lack.
 """
 
 

@@ -7,7 +7,7 @@ from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.notifications.destinations import APPRISE
 lazy from headworks.connector_api.registry import connectors_of
 
-# Released versions applied a configuration without these, so their absence is only a warning.
+# A configuration can be applied without these extras; their absence is only a warning.
 TOLERATED = frozenset({"apprise", "avro", "kafka", "parquet", "postgresql", "redis"})
 
 

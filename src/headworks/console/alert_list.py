@@ -103,7 +103,7 @@ class AlertList:
 
 def merge_entries(alerts: list[Entry], report: dict[str, Any]) -> list[Entry]:
     """List each cause once, by severity, with silenced alerts last. Ties keep the platform's order."""
-    entries = {alert["about"]: {"severity": "warning"} | alert for alert in alerts}  # an older platform has none
+    entries = {alert["about"]: alert for alert in alerts}
     for entry in _problem_entries(report):
         entries[entry["about"]] = entry | entries.get(entry["about"], {}) | {"text": entry["text"]}  # the current one
     return sorted(

@@ -30,7 +30,7 @@ from headworks.config.reading.applied_from import (
     shortest_path,
     state_of,
 )
-from headworks.errors import Error, Refused
+from headworks.errors import Error
 from headworks.home import Layout, apps_directory
 from headworks.host import installed_code
 from headworks.host.processes import running_pid
@@ -117,13 +117,6 @@ def missed_files(home: Path, unit: str) -> list[str]:
     """A warning for each file trigger of a unit that misses a file only because of letter case."""
     patterns = applied_from(home).patterns.get(unit)
     return list(other_cases(patterns)) if patterns else []
-
-
-def refuse_first_version(client: Client, action: str) -> None:
-    """Raises Refused if the system process is the 0.1.0 preview, which ignores parameters such as `names`."""
-    if "names" not in client.fetch(Units, "GET", "/v1/units", names=1, limit=1):
-        hint = "run `hw self-update --installed`; units keep running"
-        raise Refused(f"cannot {action}: the system process runs older code that does not support this", hint=hint)
 
 
 def older_system(home: Path, pid: int | None) -> str:

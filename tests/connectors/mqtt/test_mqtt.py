@@ -352,7 +352,7 @@ def test_messages_that_mosquitto_drops_are_counted(tmp_path: Path, start: Start)
 def test_mqtt_connects_with_mutual_tls(tmp_path: Path, start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
     make_certificates(tmp_path)
     monkeypatch.chdir(tmp_path)
-    port, client = free_port(), "cert=client.crt&cert_key=client.key"
+    port, client = free_port(), "certificate=client.crt&key=client.key"
     tls = "cafile ca.pem\ncertfile node.crt\nkeyfile node.key\nrequire_certificate true\n"
     with mosquitto(tmp_path, f"listener {port} 127.0.0.1\n{tls}listener {port} 127.0.0.2\n{tls}") as hub:
         delivery = start(f"mqtts://127.0.0.1:{port}/#?ca=ca.pem&{client}")

@@ -95,7 +95,7 @@ def test_readers_outlast_a_year(box: Machine) -> None:
     wait_for_status(box, f"{missed} custom", f"{missed} trigger.main/alarm")
     wait_for(lambda: start_of(bootstrap, "unread") == 2, "the default retention of a topic without readers")
     for unit in ("look", "alarm"):
-        assert box.hw("topic", "acknowledge", unit).good().out == f"acknowledged 1 incident of {unit}\n"
+        assert box.hw("topic", "ack", unit).good().out == f"acknowledged 1 incident of {unit}\n"
 
     box.hw("down").good()
     box.up(WEEKS)

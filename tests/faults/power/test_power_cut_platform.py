@@ -72,9 +72,9 @@ def test_a_power_cut_is_reported_unless_the_platform_was_down(box: Machine) -> N
 def test_console_tokens_are_durable(box: Machine) -> None:
     box.up()
     for name in ("revoked", "valid"):
-        box.hw("console", "token", name).good()
-    restart_after(box, "console", "remove", "revoked")
-    tokens = box.hw("console", "tokens").good().out
+        box.hw("access", "add", name, "--role", "operator", "--token").good()
+    restart_after(box, "access", "rm", "revoked")
+    tokens = box.hw("access", "ls").good().out
     assert "valid" in tokens and "revoked" not in tokens
 
 
@@ -119,15 +119,15 @@ def test_backup_keep_and_restore_are_durable(box: Machine) -> None:
 @pytest.mark.slow
 def test_archives_and_bundles_are_durable(box: Machine) -> None:
     box.up()
-    name = box.hw("archive", "--json").good().json["done"]
+    name = box.hw("rotate-events", "--json").good().json["done"]
     archive = box.home / Layout.ARCHIVES / name
     before = contents(archive)
     box.power_cycle()
     assert contents(archive) == before != {}
     box.hw("up", "--wait").good()
-    restart_after(box, "keep", "archive", name)
+    restart_after(box, "keep", "events", name)
     assert len(contents(archive)) == len(before) + 1
-    cut_after(box, "archive", "--restore", name)
+    cut_after(box, "rotate-events", "--restore", name)
     assert not archive.exists()
     cut_after(box, "bundle", box.disk / "bundle.tar.gz")
     assert box.run("tar", "tzf", box.disk / "bundle.tar.gz").good().out
@@ -139,7 +139,7 @@ def test_plugins_are_durable(box: Machine) -> None:
     wheel = plugin_wheel(box.folder, "gauge", "1.0", "def level(record): yield record")
     added = cut_after(box, "plugin", "add", wheel, "--json").json
     assert box.hw("plugin", "ls", "--json").json == added
-    cut_after(box, "plugin", "remove", "gauge")
+    cut_after(box, "plugin", "rm", "gauge")
     assert box.hw("plugin", "ls", "--json").json["plugins"] == []
 
 
@@ -173,7 +173,7 @@ def test_an_upgrade_survives_a_power_cut_and_the_loss_of_its_python(box: Machine
     platform_versions.present(tmp_path / "source")
     wheel = platform_versions.build(tmp_path / "source", "9.0", tmp_path)
     box.up()
-    restart_after(box, "upgrade", wheel, "--healthy-for", "1")
+    restart_after(box, "self-update", wheel, "--healthy-for", "1")
     box.hw("doctor", "package-files", "platform-version").good()
     assert box.hw("versions", "--json").json["headworks"] == "9.0"
 
@@ -181,9 +181,9 @@ def test_an_upgrade_survives_a_power_cut_and_the_loss_of_its_python(box: Machine
     box.hw("debug", "system", "restart").good()
     wait_for(lambda: "9.0 was rolled back" in box.hw("status").out, "the fault")
     assert box.hw("status").code == Exit.UNMET
-    releases = box.hw("history", "headworks", "--json").json["releases"]
+    releases = box.hw("releases", "headworks", "--json").json["releases"]
     assert [release["state"] for release in releases] == ["current", "rolled back"]
 
-    box.hw("upgrade", str(wheel), "--healthy-for", "1", env=OFFLINE).good()
+    box.hw("self-update", str(wheel), "--healthy-for", "1", env=OFFLINE).good()
     box.hw("doctor", "platform-version").good()
     box.hw("status").good()

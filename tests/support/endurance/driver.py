@@ -180,7 +180,7 @@ class Driver:
             node = condition.node or SERVER
             if condition.kind == "incident":
                 for unit in condition.affects:
-                    world.hw(node, "stage", "acknowledge", unit)
+                    world.hw(node, "stage", "ack", unit)
             if timed_out := TIMED_OUT_ROLLOUT.match(condition.text):  # time jumped while the node was deploying
                 world.hw(SERVER, "upgrade", *timed_out.groups())
             if condition.id == "faults:access-restored":

@@ -80,7 +80,7 @@ def test_rollback_and_pruning_follow_the_activation_order(nodes: list[Site]) -> 
     first.hw("rollback", "shop", "r1").good()
     deploy(nodes, "r4").good()
     wait_for(lambda: all(on_disk(node) == {"r1", "r3", "r4"} for node in nodes))
-    (row,) = [line for line in first.hw("history", "shop").out.splitlines() if " r2 " in line]
+    (row,) = [line for line in first.hw("releases", "shop").out.splitlines() if " r2 " in line]
     assert "deleted" in row and "released" not in row
     first.hw("rollback", "shop").good()
     assert first.hw("versions", "--json").json["apps"][0]["release"] == "r1"

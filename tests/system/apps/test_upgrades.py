@@ -169,7 +169,7 @@ def test_bad_responses_reach_one_instance_and_cause_a_rollback(shop: Shop) -> No
     assert done["status"] == "failed" and "no table prices" in done["result"], done
     assert shop.runs()["1"] == before["1"], "the other instance was never replaced"
     assert not [answer for answer in answers if answer.startswith(("failed", "nothing"))], answers
-    table = shop.here.hw("history", "shop").good().out
+    table = shop.here.hw("releases", "shop").good().out
     assert "rolled back" in table and "no table prices" in table
     assert "bad-3" in shop.here.hw("status").good().out
     assert 'headworks_app_rolled_back{app="shop",release="good-2"} 1' in _metrics(shop)
@@ -298,7 +298,7 @@ def test_any_bad_release_is_rolled_back_without_downtime(shop: Shop) -> None:
 
 def test_a_removed_app_can_be_deployed_again(shop: Shop) -> None:
     assert shop.over(shop.deploy(shop.release("good-8"))["request"])["status"] == "done"  # newer than all bad ones
-    assert "removed shop" in shop.here.hw("app", "remove", "shop").good().out
+    assert "removed shop" in shop.here.hw("app", "rm", "shop").good().out
     assert "shop" not in shop.here.hw("app", "ls").good().out
     wait_for(lambda: not [unit for unit in shop.client.units()["units"] if unit["app"] == "shop"], "all units to end")
     assert "deployed shop good-8" in shop.here.hw("upgrade", "shop", "good-8").good().out

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from headworks.client import Client
 from headworks.home import Layout
 from headworks.host import sshd
 from headworks.host.boot_process import install_boot
@@ -20,7 +21,7 @@ def test_doctor_checks_empty_files() -> None:
         here.up("topics: {t: {schema: s.json}}")
         schema = here.home / Layout.TOPIC_SCHEMAS / "t/1.0.json"
         wait_for(schema.exists)
-        here.hw("console", "token", "ann").good()
+        Client(here.home).call("POST", "/v1/console/access", {"name": "ann"})
         here.hw("down").good()
         assert troubles(here, "empty-files") == []
         repairable = [schema, *(here.home / Layout.BOOT_CODE).rglob("*.py*")]

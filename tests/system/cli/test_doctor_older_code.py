@@ -71,12 +71,15 @@ def test_doctor_checks_older_code() -> None:
             done = here.hw(*words).good()
             assert "run `hw self-update --installed`" in done.out + done.err
         system, unit = here.pid("system"), here.units()["sleeper"]["pid"]
-        assert "keep running" in here.hw("upgrade", "--installed", "--plan").good().out and here.pid("system") == system
+        assert (
+            "keep running" in here.hw("self-update", "--installed", "--plan").good().out
+            and here.pid("system") == system
+        )
         argv, boot_code = boot_process.system_argv(here.home), here.home / Layout.BOOT_CODE
         boot_process.start_system_with(here.home, [str(here.root / "removed/bin/python"), *argv[1:]])
         boot_code.unlink()
         boot_code.symlink_to("hwboot-older")
-        assert "; units kept running" in here.hw("upgrade", "--installed").good().out
+        assert "; units kept running" in here.hw("self-update", "--installed").good().out
         assert (boot_code / "__main__.py").exists(), "the next boot process is of this version"
         assert here.pid("system") != system and here.units()["sleeper"]["pid"] == unit
         os.utime(wait_for(lambda: (folder / "code").exists() and folder / "pid"), (1.0, 1.0))

@@ -211,7 +211,7 @@ def test_doctor_checks_conditions(here: Site) -> None:
     wait_for(lambda: len(troubles(here, "conditions")) == 2, "the failure and the incident")
     checks = json.loads(here.hw("doctor", "as-wanted", "conditions", "--json").out)["checks"]
     assert [len(check["troubles"]) for check in checks] == [1, 1]
-    here.hw("topic", "acknowledge", "load").good()
+    here.hw("topic", "ack", "load").good()
 
 
 def test_doctor_checks_restarts(here: Site) -> None:

@@ -122,7 +122,7 @@ def test_an_abbreviated_name_prints_the_resolved_unit_first(here: Site) -> None:
 
 def test_the_name_of_a_run_changes_no_other_run(here: Site) -> None:
     before = pids(here)
-    for line in ("stop web#7", "restart web#7", "hold web#7", "stop web#7 --app main", "run nightly#7", "push web#7 1"):
+    for line in ("stop web#7", "restart web#7", "hold web#7", "stop web#7 --app main", "run nightly#7", "send web#7 1"):
         done = here.hw(*line.split())
         assert done.code == 4 and "expected a unit or instance, not a run" in done.err, line
     assert pids(here) == before
@@ -143,7 +143,7 @@ def test_the_name_of_a_removed_unit_stops_no_other_unit(here: Site) -> None:
     here.hw("start", "maint").good()
     here.up(UNITS)
     before = pids(here)
-    for words in (("stop", "ma"), ("restart", "ma"), ("hold", "ma"), ("stop", "ma", "-a", "main"), ("push", "ma", "x")):
+    for words in (("stop", "ma"), ("restart", "ma"), ("hold", "ma"), ("stop", "ma", "-a", "main"), ("send", "ma", "x")):
         result = here.hw(*words)
         assert result.code == 4 and "the unit was removed" in result.err, words
     assert pids(here) == before and "maint" in before

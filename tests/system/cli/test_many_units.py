@@ -38,7 +38,7 @@ DATA = (
 )  # fmt: skip
 RELEASES = (
     "deploy ../one --release 1", "deploy ../two --release 2", "releases shop", "rollback shop", "upgrade shop 2",
-    "test shop", "git-remote shop", "app ls", "app remove shop",
+    "test shop", "git-remote shop", "app ls", "app rm shop",
 )  # fmt: skip
 IN_OWN_STEPS = {"up", "down", "apply", "top", "console", "node", "backup", "restore"}
 WITHOUT_UNITS = {"help", "init", "import", "explain", "completion", "version", "schema-registry", "install-nginx"}

@@ -102,7 +102,7 @@ def test_an_app_is_updated_behind_the_proxy(machine: ContainerMachine) -> None:
         assert machine.run("hw deploy shop >&2; curl -sSf 127.0.0.1:8002") == version
     machine.push("shop", "v3", Cmd=["sh", "-ec", SERVE], Volumes={"/www": {}})
     assert "add `data: true`" in machine.attempt("hw deploy shop").stderr
-    machine.run("hw app remove shop")
+    machine.run("hw app rm shop")
 
 
 def test_backups_keep_volumes_and_subordinate_owners(machine: ContainerMachine) -> None:

@@ -79,7 +79,7 @@ def test_builds_use_secrets_and_the_current_link_follows_the_release() -> None:
 
         set_secret(here, "index", "new-token").good()
         here.hw("backup", str(here.root / "backup")).good()
-        here.hw("app", "remove", "shop").good()
+        here.hw("app", "rm", "shop").good()
         wait_for(lambda: not current.is_symlink(), "the removal of the link")
         here.hw("down").good()
         restored.hw("restore", str(here.root / "backup")).good()

@@ -85,7 +85,7 @@ def test_a_node_without_a_secret_is_reported_and_takes_over_once_it_has_it(nodes
     write_secret(spare, "pw")
     wait_until_healthy(first)
     spare.until("web", "ready")
-    first.hw("app", "remove", "sec").good()
+    first.hw("app", "rm", "sec").good()
 
 
 @pytest.mark.slow
@@ -101,7 +101,7 @@ def test_a_node_that_stays_on_an_old_release_is_reported(nodes: list[Site]) -> N
     for site in nodes:
         assert_reported(site, text, "shop/web", "faults:outdated:shop:spare")
     assert "first 1, spare 1 (v1)" in output(first, "app", "ls") and text in output(spare, "versions")
-    history = spare.hw("history", "shop", "--json").json["releases"]
+    history = spare.hw("releases", "shop", "--json").json["releases"]
     assert {release["name"]: release["nodes"] for release in history} == {"v1": ["spare"], "v2": ["first"]}
     assert first.hw("status", "shop/web").code == 3 and first.hw("status", "sleeper").code == 0
     waited = first.hw("upgrade", "shop", "--wait")

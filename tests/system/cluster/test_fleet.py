@@ -92,7 +92,7 @@ def test_a_refusal_on_an_edge_node_keeps_its_hint(nodes: list[Site]) -> None:
     server.hw("deploy", str(file.parent)).good()
     file.write_text(app.replace("NAME", "new"))
     refused = server.hw("deploy", str(file.parent))
-    server.hw("app", "remove", "link").good()
+    server.hw("app", "rm", "link").good()
     assert refused.code and "formerly: old" in refused.out + refused.err
 
 

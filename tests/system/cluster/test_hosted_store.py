@@ -90,7 +90,7 @@ def test_the_app_that_serves_the_store_cannot_be_stopped_or_removed(cluster: Clu
     (cluster.main.folder / "coord/app.yaml").write_text(without_etcd)
     for machine, *command in (
         (cluster.main, "app", "stop"),
-        (cluster.edge, "app", "remove"),
+        (cluster.edge, "app", "rm"),
         (cluster.main, "deploy"),
     ):
         refused = machine.hw(*command, "coord")

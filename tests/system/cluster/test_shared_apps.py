@@ -226,7 +226,7 @@ def test_an_unplaceable_instance_reports_the_reason(nodes: list[Site]) -> None:
     assert status.code == 3 and "1 more cannot be placed" in status.out
     assert "(9.0 TB required)" in " ".join(status.out.split())
     assert "large/a: waiting" in nodes[1].hw("why", "large/a").good().out
-    nodes[1].hw("app", "remove", "large").good()
+    nodes[1].hw("app", "rm", "large").good()
 
 
 async def write(node: Site, key: str, value: bytes) -> None:

@@ -36,7 +36,7 @@ def assert_pinned(done: Done, node: str) -> None:
 
 def assert_removal_waits(machine: Site, holder: Site) -> None:
     (holder.home / FILES / "stopped").unlink(missing_ok=True)
-    machine.hw("app", "remove", "shop").good()
+    machine.hw("app", "rm", "shop").good()
     assert (holder.home / FILES / "stopped").exists()
 
 

@@ -15,7 +15,7 @@ from support.platform import Platform, running, service, task
 
 PLACES = (
     "overview", "units", "unit/main%2Frecorder", "unit/main%2Fnightly", "logs", "logs?find=table", "schedule", "topics",
-    "topics/plc.raw", "groups", "graph", "versions", "versions/main", "events", "events?show=requests", "health",
+    "topics/plc.raw", "groups", "graph", "apps", "apps/main", "events", "events?show=requests", "health",
     "services", "devices", "dashboards", "silences", "values",
 )  # fmt: skip
 USUAL = {(360, "dark")}  # the others are slow; most console tests use 1400 and light

@@ -5,6 +5,7 @@ from urllib.request import ProxyHandler, Request, build_opener
 
 import msgspec
 
+from headworks.client import Client
 from support.cli import site
 from support.ports import free_port
 from support.waiting import wait_for
@@ -27,12 +28,14 @@ def test_the_console_starts_with_the_platform_and_tokens_are_made_listed_and_rem
     port = free_port()
     with site(in_process=True) as here:
         here.up(f"console: 127.0.0.1:{port}\ntasks:\n  greet: {{command: [echo, hello]}}\n")
-        alice = here.hw("console", "token", "alice").good().out.strip()
-        wall = here.hw("console", "token", "wall", "--viewer").good().out.strip()
+        alice, wall = (
+            Client(here.home).call("POST", "/v1/console/access", {"name": name, "role": role})["secret"]
+            for name, role in (("alice", "operator"), ("wall", "viewer"))
+        )
         assert wait_for(lambda: role_of(port, alice), "the console") == "operator"
         assert wait_for(lambda: role_of(port, wall), "an answer") == "viewer"
         assert here.hw("console").good().out.startswith(f"http://127.0.0.1:{port}/#/login/")
         listed = here.hw("console", "tokens").good().out
         assert "alice" in listed and "wall" in listed and alice not in listed
-        here.hw("console", "remove", "alice").good()
+        here.hw("console", "rm", "alice").good()
         assert here.hw("console", "tokens", "-o", "name").good().out.split() == ["wall"]

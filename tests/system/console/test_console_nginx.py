@@ -24,7 +24,7 @@ PLACES = (
     "schedule",
     "topics",
     "graph",
-    "versions",
+    "apps",
     "events",
     "health",
 )

@@ -94,7 +94,7 @@ def plant(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Plant]:
         here.up(CONFIG.replace("PORT", str(port)))
         set_secret(here, "password", SECRET)
         here.hw("topic", "load", "readings", str(history), "--yes").good()
-        token = here.hw("console", "token", "excel", "--viewer").good().out.strip()
+        token = here.hw("access", "add", "excel", "--role", "viewer", "--token").good().out.strip()
         here.hw("console").good()
         yield Plant(here, f"127.0.0.1:{port}", token)
 
@@ -121,9 +121,9 @@ def test_a_spreadsheet_reads_each_format_without_secrets(plant: Plant) -> None:
 
 def test_only_valid_tokens_of_the_whole_platform_read_reports(plant: Plant) -> None:
     hw, url = plant.site.hw, f"/api/v1/reports/energy.csv?{ONE_DAY}"
-    revoked = hw("console", "token", "former", "--viewer").good().out.strip()
+    revoked = hw("access", "add", "former", "--role", "viewer", "--token").good().out.strip()
     assert plant.get(url, basic(revoked)).status == 200
-    hw("console", "remove", "former").good()
+    hw("access", "rm", "former").good()
     for authorization in ("", "Basic !", "Basic /w==", basic("wrong"), "Bearer wrong", basic(revoked)):
         for path in (url, "/api/v1/reports"):
             response = plant.get(path, authorization)
@@ -138,7 +138,7 @@ def test_only_valid_tokens_of_the_whole_platform_read_reports(plant: Plant) -> N
     assert plant.get(url, basic(limited)).json["code"] == "other_app"
     assert plant.get("/api/v1/reports/audit.csv").status == 403
 
-    operator = basic(hw("console", "token", "alice").good().out.strip())
+    operator = basic(hw("access", "add", "alice", "--role", "operator", "--token").good().out.strip())
     elsewhere = [("GET", path) for path in ("/api/v1/units", "/session", "/reports", "/reports/energy.csv")]
     for method, path in (*elsewhere, ("POST", "/api/v1/requests"), ("POST", url), ("POST", "/redrive")):
         response = plant.get(path, operator, method)

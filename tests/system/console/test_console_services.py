@@ -105,7 +105,7 @@ def test_an_app_shows_its_address_commit_and_build_logs(here: Site, tab: Tab) ->
     expect(log.locator("img, b")).to_have_count(0)
     check_layout(tab, "app")
 
-    tab.open("versions/shop?build=../logs/v1")
+    tab.open("apps/shop?build=../logs/v1")
     expect(tab.page.get_by_text("No build log on this node.")).to_be_visible()
 
 

@@ -86,7 +86,7 @@ def press(tab: Tab, name: str) -> str:
 def test_version_buttons_match_their_commands(platform: Platform, browser: Browser, look: Look) -> None:
     lines, first = list[str](), events_after(platform, 0)[-1]["seq"]
     with browsing(platform, browser, width=look.width, theme=look.theme) as tab:
-        tab.open("versions")
+        tab.open("apps")
         tab.page.get_by_role("table", name="Apps").get_by_role("link", name="shop").click()
         for name, then in STEPS:
             lines.append(press(tab, name))
@@ -111,7 +111,7 @@ def test_version_buttons_match_their_commands(platform: Platform, browser: Brows
 
 def test_file_settings_can_be_rolled_back_but_not_by_viewers(platform: Platform, browser: Browser) -> None:
     with browsing(platform, browser) as tab:
-        tab.open("versions/main")
+        tab.open("apps/main")
         tab.page.get_by_role("button", name="Roll back to").click()
         assert agree(tab).startswith("hw rollback main ")
         expect(tab.page.locator(".notice.good")).to_contain_text("Rolled back main to")
@@ -143,7 +143,7 @@ def test_a_deployment_is_no_problem_and_runs_show_their_release(platform: Platfo
 
 def test_a_deleted_release_cannot_be_selected(platform: Platform, browser: Browser) -> None:
     with browsing(platform, browser) as tab:
-        tab.open("versions/shop")
+        tab.open("apps/shop")
         buttons = tab.page.get_by_role("button", name=re.compile(r" to (1\.0|slow)"))
         expect(buttons).to_have_count(2)
         for name in ("1.0", "slow"):

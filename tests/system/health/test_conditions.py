@@ -323,7 +323,7 @@ def test_an_acknowledged_incident_from_a_log_returns_only_with_a_new_line(scene:
     for _ in range(2):
         here.hw("run", "load").good()
         assert wait_for(incidents, "the incident")[0].endswith('its log reports "lost 3 rows"')
-        here.hw("topic", "acknowledge", "load").good()
+        here.hw("topic", "ack", "load").good()
         here.hw("debug", "system", "restart").good()
         assert incidents() == []
 
@@ -334,6 +334,6 @@ def test_mosquitto_reports_drops_that_continue_after_an_acknowledgement(scene: S
     here = scene.here
     wait_for(lambda: "2 messages were dropped" in here.hw("status").out, "the first drops")
     wait_for(lambda: here.hw("alert", "ack", "server").good(), "the alert")
-    here.hw("topic", "acknowledge", "server").good()
+    here.hw("topic", "ack", "server").good()
     here.hw("service", "exec", "server", "--", "mosquitto_pub", "-q", "0", "-t", "plant", "-m", "1").good()
     wait_for(lambda: "3 messages were dropped" in here.hw("status").out, "the further drop")

@@ -42,7 +42,7 @@ def test_the_url_and_the_query_return_the_same_table(tmp_path):
         here.hw("topic", "load", "readings", str(history), "--yes").good()
         (merged,) = here.root.rglob("archive+*.parquet")
         assert pq.read_schema(merged).field("level").type == pa.decimal128(15, 2)
-        token = here.hw("console", "token", "excel", "--viewer").good().out.strip()
+        token = here.hw("access", "add", "excel", "--role", "viewer", "--token").good().out.strip()
         here.hw("console").good()
 
         def download(topic="readings", password=token, **parameters):

@@ -100,7 +100,7 @@ def test_any_node_can_bind(cluster: Cluster) -> None:
     node.hw("deploy", str(app), timeout_s=300).good()
     assert all("shop.api " in data(cluster[name], "accounts") for name in "abc")
     assert "bound to" in node.hw("service", "rm", "db", "--yes").err
-    node.hw("app", "remove", "shop", timeout_s=300).good()
+    node.hw("app", "rm", "shop", timeout_s=300).good()
     wait_for(lambda: "shop.api " not in data(cluster["a"], "accounts"))
 
 

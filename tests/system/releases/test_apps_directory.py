@@ -43,7 +43,7 @@ def test_an_archive_in_the_apps_directory_is_a_candidate() -> None:
         shutil.move(archive(here, "shop-1.1.tgz", APP.replace("1.0", "1.1")), apps)
         assert "`hw app start shop-1.1.tgz` deploys shop-1.1.tgz" in here.hw("app", "ls").good().out
         here.hw("app", "start", "shop-1.1.tgz").good()
-        assert len(here.hw("history", "shop", "--json").json["releases"]) == 2, "and it is not deployed a second time"
+        assert len(here.hw("releases", "shop", "--json").json["releases"]) == 2, "and it is not deployed a second time"
 
 
 def test_the_apps_move_with_the_setting_and_are_built_again() -> None:

@@ -119,7 +119,7 @@ def test_the_deploy_timeout_covers_the_upgrade(here: Site) -> None:
     file.write_text(file.read_text().replace("healthy_for: 200ms, files: [text]", "healthy_for: 8s"))
     done = here.hw("deploy", str(folder), "--timeout", "5")
     assert done.code == 124 and "it continues" in done.err
-    wait_for(lambda: here.hw("history", "shop", "--json").json["releases"][-1]["state"] == "current", "2.3 to run")
+    wait_for(lambda: here.hw("releases", "shop", "--json").json["releases"][-1]["state"] == "current", "2.3 to run")
 
 
 def test_a_failed_release_shows_the_output_of_its_program(here: Site) -> None:
@@ -223,10 +223,10 @@ def test_an_archive_in_the_deploy_directory_is_deployed_once(here: Site) -> None
     good, bad = (wait_for(result.read_text, f"{result.name}") for result in results)
     assert good == "released as shop 6.0: it runs\n" and "dropped" in here.hw("logs", "shop/api").out
     assert "cannot use broken.zip: the file is corrupt or is not an archive" in bad
-    number = len(here.hw("history", "shop", "--json").json["releases"])
+    number = len(here.hw("releases", "shop", "--json").json["releases"])
     (drop / "shop-6.0.tar.gz").touch()  # it counts again, and changes nothing
     wait_for(lambda: results[0].stat().st_mtime_ns >= (drop / "shop-6.0.tar.gz").stat().st_ctime_ns, "a second look")
-    assert len(here.hw("history", "shop", "--json").json["releases"]) == number
+    assert len(here.hw("releases", "shop", "--json").json["releases"]) == number
     assert entries(here, "deploy") == {"shop-6.0.tar.gz", "broken.zip"}
     wait_for(lambda: "not an archive" in here.hw("store", "get", "/app/shop/deploy/broken.zip").out, "its result")
     (drop / "broken.zip").unlink()

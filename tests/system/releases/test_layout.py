@@ -51,7 +51,7 @@ def test_an_archive_is_deployed_and_rolled_back(here: Site) -> None:
     here.hw("deploy", str(archive(here, "0.2"))).good()
     assert last_line(here, "gate-2").endswith("gate-2 takes parcel-0.2 0001")
     assert {"model", "scripts", "lib", "processes"} <= set(tree(here.home / "modules/depot/version/0.2"))
-    assert "archive depot-0.2.tar.gz, checksum verified" in here.hw("history", "depot").out
+    assert "archive depot-0.2.tar.gz, checksum verified" in here.hw("releases", "depot").out
     here.hw("rollback", "depot").good()
     assert all(last_line(here, gate).endswith("parcel-0.1 0001") for gate in ("gate-1", "gate-2"))
 

@@ -67,7 +67,7 @@ def test_a_plugin_is_listed_used_removed_and_replaced() -> None:
         assert '"level":100' in here.hw("stage", "try", "decode").good().out
 
         others = {name: unit["pid"] for name, unit in here.units().items() if name != "decode"}
-        assert here.hw("plugin", "remove", "level").good().out == "removed tank-plugins: level\n"
+        assert here.hw("plugin", "rm", "level").good().out == "removed tank-plugins: level\n"
         here.hw("topic", "produce", "raw", "0d").good()
         missing = "cannot find the plugin `level`: it is not installed"
         wait_for(lambda: missing in here.hw("why", "decode").out, "the stage to say why it waits")

@@ -43,5 +43,5 @@ def test_the_shop_example_stays_available() -> None:
             visitor.join()
         assert done.code == 6 and "rolled back shop to 1.1" in done.err
         assert set(seen) <= {("1.0", 200), ("1.1", 200), ("1.2", 500)} and seen["1.1", 200] > 100, seen
-        states = {entry["name"]: entry["state"] for entry in here.hw("history", "shop", "--json").json["releases"]}
+        states = {entry["name"]: entry["state"] for entry in here.hw("releases", "shop", "--json").json["releases"]}
         assert states == {"1.0": "released", "1.1": "current", "1.2": "rolled back"}

@@ -40,6 +40,6 @@ def test_a_skip_continues_the_chain_and_is_recorded_in_the_history() -> None:
         (here.root / "shop/app.yaml").write_text(APP)
         here.hw("deploy", str(here.root / "shop")).good()
         assert here.units()["migrate"]["reason"].startswith("skipped")
-        here.hw("app", "remove", "shop").good()
+        here.hw("app", "rm", "shop").good()
         expected_message = "no output from shop/migrate, which was removed from the platform\n"
         wait_for(lambda: here.hw("logs", "shop/migrate").err == expected_message, "`hw logs` to say that it is gone")

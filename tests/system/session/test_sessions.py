@@ -271,13 +271,13 @@ def test_history_and_requests_are_archived_and_restored(here: Site) -> None:
     here.hw("restart", "web").good()
     before = here.hw("requests", "--all", "-o", "name").out.split()
     events = here.hw("events", "-n", "1000", "--json").json["events"]
-    (name,) = here.hw("archive", "-o", "name").good().out.split()
+    (name,) = here.hw("rotate-events", "-o", "name").good().out.split()
     assert here.hw("requests", "--all", "-o", "name").out == ""
     assert [event["kind"] for event in here.hw("events", "--json").json["events"]] == ["RecordsArchived"]
-    here.hw("archive", "--restore", name).good()
+    here.hw("rotate-events", "--restore", name).good()
     assert here.hw("requests", "--all", "-o", "name").out.split() == before
     assert here.hw("events", "-n", "1000", "--json").json["events"][:-1] == events
-    wrong = here.hw("archive", "--restore", name)
+    wrong = here.hw("rotate-events", "--restore", name)
     assert wrong.code == 4 and "no such rotated log" in wrong.err
 
 

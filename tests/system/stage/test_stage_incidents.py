@@ -35,6 +35,6 @@ def test_a_loss_is_a_fault_until_it_is_acknowledged() -> None:
         assert status.code == 3 and "3 records were deleted before delivery to good" in status.out
         assert "3 records were deleted" in test_site.hw("why", "copy").out
 
-        assert "cannot find incidents" in test_site.hw("stage", "acknowledge", "pick").err
-        assert test_site.hw("stage", "acknowledge", "copy").good().out == "acknowledged 1 incident of copy\n"
+        assert "cannot find incidents" in test_site.hw("stage", "ack", "pick").err
+        assert test_site.hw("stage", "ack", "copy").good().out == "acknowledged 1 incident of copy\n"
         assert test_site.hw("status", "--json").json["faults"] == []

@@ -99,11 +99,11 @@ def test_corrupt_records_are_neither_shown_nor_copied(here: Site, tmp_path: Path
 
 def test_an_operator_can_discard_corrupt_records(here: Site) -> None:
     here.hw("up", "--wait").good()
-    assert "nothing was changed" in here.hw("topic", "mend", "old").good().err
+    assert "nothing was changed" in here.hw("topic", "repair", "old").good().err
     assert here.hw("topic", "tail", "old", "--from", "earliest", "--raw").code == 1
     for name in ("old", "a", "gone", "__consumer_offsets"):
-        assert f"repaired {name}" in here.hw("topic", "mend", name, "--yes").good().err
-        assert f"{name} is intact" in here.hw("topic", "mend", name).good().err
+        assert f"repaired {name}" in here.hw("topic", "repair", name, "--yes").good().err
+        assert f"{name} is intact" in here.hw("topic", "repair", name).good().err
     lines = here.hw("topic", "tail", "old", "--from", "earliest", "--raw").good().out.splitlines()
     assert len(lines) > 1000 and lines[-1].startswith("line 1999 ")
     wait_for(lambda: "-0 is corrupt" not in Client(here.home).platform()["topics_trouble"], "the broker's next look")

@@ -102,7 +102,7 @@ tasks: {{report: {{command: {command}}}}}
         test_site.hw("run", "report").good()
         assert "2 records were deleted from orders before the consumer group main.report" in conditions(test_site)
         assert "it may have skipped more or fewer" in conditions(test_site)
-        test_site.hw("stage", "acknowledge", "report").good()
+        test_site.hw("stage", "ack", "report").good()
         test_site.hw("run", "report").good()
         assert "deleted" not in conditions(test_site)
 

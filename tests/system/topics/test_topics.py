@@ -413,7 +413,7 @@ def test_vanished_records_are_reported_and_new_records_start_runs() -> None:
             f"the directory {test_site.home}/data/a-0, which held all its records, is missing"
             in test_site.hw("topic", "produce", "a", "4").err
         )
-        assert "repaired a" in test_site.hw("topic", "mend", "a", "--yes").good().err
+        assert "repaired a" in test_site.hw("topic", "repair", "a", "--yes").good().err
         test_site.hw("topic", "produce", "a", "4", "5", "6", "7").good()
         wait_for(lambda: values() == [1, 2, 3, 4, 5, 6, 7], "the runs of the new ones")
         (event,) = test_site.hw("events", "t", "--kind", "TopicReplaced", "--json").json["events"]

@@ -1,35 +1,49 @@
-"""The interfaces of older versions still exist, as docs/reference/compatibility.md promises.
+"""The interface of the previous release still exists, apart from the removals that are listed beside it.
 
 system/cli/test_compatible_answers.py compares command output and the environment of units.
 """
 
 import pytest
 
+from headworks.cli.main import main
+from headworks.client import find_home
 from headworks.config.planning import plan
-from headworks.unit import Unit
 from support import offer
 from support.config import loaded_from
 
-COMMITS = sorted(path.name for path in offer.OLDER.iterdir())
+STAGE = "topics: {t: {}}\nstages: {s: {from: t, to: 'https://example.org/in#OPTION=c.pem'}}"
 
 
-@pytest.fixture(scope="module")
-def current() -> set[str]:
-    return set(offer.lines())
-
-
-@pytest.mark.parametrize("commit", COMMITS)
-def test_released_commands_keys_routes_and_modules_still_exist(commit: str, current: set[str]) -> None:
-    # The old schema had a wildcard below `limits`, but validation accepted only these names.
-    rlimits = "as core cpu data fsize memlock msgqueue nice nofile nproc rss rtprio rttime sigpending stack"
-    before = {
-        line.replace(".limits.*", f".limits.{name}") if ".yaml " in line else line
-        for line in offer.older(commit, "offer")
-        for name in rlimits.split()
-    }
-    before |= {line.replace(" needs folder", " needs directory") for line in before if line.startswith("hw topic ")}
+def test_released_commands_keys_routes_and_modules_still_exist() -> None:
+    before, current = offer.pinned("offer"), set(offer.lines())
     assert len(before) > 1000
-    assert offer.broken(before, current) == []
+    removed = offer.listed_as_removed(before)
+    assert sorted(removed & current) == []
+    assert offer.broken(before - removed, current) == []
+
+
+def test_every_listed_removal_matches_a_pinned_line() -> None:
+    lines = offer.pinned("offer") | offer.pinned("answers")
+    assert [pattern.pattern for pattern in offer.removal_patterns() if not any(map(pattern.fullmatch, lines))] == []
+
+
+@pytest.mark.parametrize(
+    ("command", "configuration", "message"),
+    [
+        ("history shop", "", "Unknown command 'history'"),
+        ("topic mend t", "", "No such command 'mend'"),
+        ("console token ann", "", "No such command 'token'"),
+        ("upgrade --installed", "", "No such option"),
+        ("validate --offline .", "services: {web: {command: [sh], cpus: 0}}", "unknown key `cpus`"),
+        ("validate --offline .", STAGE.replace("OPTION", "cert"), "`cert` is not an option"),
+        ("validate --offline .", STAGE.replace("OPTION", "cert_key"), "`cert_key` is not an option"),
+    ],
+)
+def test_a_removed_spelling_is_unknown(capsys, monkeypatch, tmp_path, command, configuration, message) -> None:
+    (tmp_path / "platform.yaml").write_text(f"platform: p\n{configuration}")
+    monkeypatch.chdir(tmp_path)
+    assert main(["--home", str(tmp_path / "home"), *command.split()]) == 2
+    assert message in capsys.readouterr().err
 
 
 def test_removed_and_newly_required_items_are_detected() -> None:
@@ -41,15 +55,8 @@ def test_removed_and_newly_required_items_are_detected() -> None:
     ]
 
 
-def test_a_unit_keeps_the_attributes_of_423e72b() -> None:
-    assert {"place", "talker"} <= vars(Unit("/nowhere", "token")).keys()
-
-
-def test_find_home_works_under_every_released_import_path(tmp_path) -> None:
-    from headworks.client import find_home, home
-
-    for function in (find_home, find_home.find_home, home.find_home):
-        assert function(str(tmp_path)) == tmp_path
+def test_find_home_is_both_a_module_and_a_function(tmp_path) -> None:
+    assert find_home(str(tmp_path)) == find_home.find_home(str(tmp_path)) == tmp_path
 
 
 @pytest.mark.parametrize(("retries", "changed"), [(0, False), (2, True)])

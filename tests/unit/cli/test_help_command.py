@@ -55,7 +55,7 @@ def test_the_full_help_lists_every_command_once(capsys):
         ([], "rele", ["releases"]),
         ([], "sen", ["send"]),
         ([], "pus", []),
-        (["history"], "--js", ["--json"]),
+        (["releases"], "--js", ["--json"]),
         (["help"], "depl", ["deploy"]),
         (["help", "topic"], "ta", ["tail"]),
         (["help", "unknown"], "", []),
@@ -66,10 +66,15 @@ def test_completion_offers_current_names(words, prefix, expected):
     assert [completion.value for completion in completions] == expected
 
 
-@pytest.mark.parametrize("command", [["self-update"], ["upgrade"], ["upgrade", "headworks"]])
 @pytest.mark.parametrize(
-    ("arguments", "message"), [(["missing.whl"], "missing.whl"), (["--installed", "--detach"], "cannot combine")]
+    ("command", "message"),
+    [
+        ("self-update missing.whl", "missing.whl"),
+        ("self-update --installed --detach", "cannot combine"),
+        ("upgrade missing.whl", "missing.whl"),
+        ("upgrade headworks missing.whl --healthy-for 1", "missing.whl"),  # as the node script of 0.6.0 calls it
+    ],
 )
-def test_self_update_validates_arguments_under_both_names(capsys, tmp_path, command, arguments, message):
-    assert main([*command, *arguments, "--home", str(tmp_path)]) != 0
+def test_self_update_validates_arguments_under_both_names(capsys, tmp_path, command, message):
+    assert main([*command.split(), "--home", str(tmp_path)]) != 0
     assert message in capsys.readouterr().err

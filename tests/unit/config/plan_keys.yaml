@@ -157,10 +157,10 @@
   at: services.web
   set:
     {class: d, description: D, command: [cat], directory: /srv, env: {A: b}, vars: {v: c}, zone: Asia/Tokyo, instances: 2,
-     user: nobody, group: nogroup, umask: "027", nice: 3, cpu_affinity: "0", cpus: "0", stdin: fifo, incident_log: lost,
+     user: nobody, group: nogroup, umask: "027", nice: 3, cpu_affinity: "0", stdin: fifo, incident_log: lost,
      stderr: merge, tty: true, uses_topics: false, success_exit: [3], listen: {http: "tcp://127.0.0.1:8000"}, labels: {a: b},
      watchdog: 9s, reload: HUP, calendar: {start: "06:00", stop: "07:00"}}
-  as: {class: nice, vars: command, cpus: cpu_affinity}
+  as: {class: nice, vars: command}
 - {section: Unit, at: tasks.job, set: {timeout: 1m, concurrency: 2, pool: p, skip: true, retries: 2, rerun_safe: true}}
 - section: Unit
   at: services.box

@@ -20,8 +20,10 @@ def messages(folder: Path, text: str, checks: Checks) -> list[str]:
 
 def test_nonexistent_cpus_are_reported(tmp_path: Path) -> None:
     count = os.cpu_count() or 1
-    assert messages(tmp_path, HEAD + "    cpus: 0", Checks(machine=True)) == []
-    assert messages(tmp_path, HEAD + f"    cpus: 0,{count}", Checks(machine=True)) == [f"CPU {count} does not exist"]
+    assert messages(tmp_path, HEAD + "    cpu_affinity: 0", Checks(machine=True)) == []
+    assert messages(tmp_path, HEAD + f"    cpu_affinity: 0,{count}", Checks(machine=True)) == [
+        f"CPU {count} does not exist"
+    ]
 
 
 def test_the_platforms_own_user_may_be_named_without_root(tmp_path: Path) -> None:

@@ -79,10 +79,12 @@ def test_errors_and_the_text_of_hw_config_hide_passwords(
     assert main(["validate", str(tmp_path), *options]) and PASSWORD not in "".join(capsys.readouterr())
 
 
-def test_addresses_that_accepted_a_password_still_do_and_report_it(tmp_path: Path) -> None:
+def test_a_literal_password_of_a_stage_or_backup_is_a_warning(tmp_path: Path) -> None:
     (tmp_path / "platform.yaml").write_text(
         f"platform: test\nbackup: {{to: 'rest:https://me:{PASSWORD}@nas.test/plant'}}\ntopics: {{raw: {{}}}}\n"
         f"stages:\n  a: {{from: raw, to: ['https://api.test/#token={PASSWORD}']}}\n"
         "  b: {from: raw, to: 'https://api.test/#token=${secret:api}'}\n"
     )
-    assert [note.line for note in load(tmp_path).deprecations if "literal password" in note.message] == [2, 5]
+    warnings = [warning for warning in load(tmp_path).warnings if "literal password" in warning.message]
+    assert [warning.line for warning in warnings] == [2, 5]
+    assert not any(PASSWORD in warning.render() for warning in warnings)

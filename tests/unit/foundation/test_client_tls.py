@@ -14,13 +14,10 @@ from headworks.store.zookeeper.address import ZookeeperAddress
 from support.kafka_cluster import make_certificates
 
 
-@pytest.mark.parametrize("client", ["certificate=client.crt&key=client.key", "cert=client.crt&cert_key=client.key"])
-def test_both_spellings_of_tls_options_are_accepted(
-    client: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_stores_and_connectors_share_the_tls_options(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     make_certificates(tmp_path)
     monkeypatch.chdir(tmp_path)
-    options = f"ca=ca.pem&{client}&check_host=false"
+    options = "ca=ca.pem&certificate=client.crt&key=client.key&check_host=false"
     contexts = [
         EtcdAddress.parse(f"etcd://k1?{options}").tls_context(),
         ZookeeperAddress.parse(f"zookeeper://k1?{options}").tls_context(),

@@ -8,7 +8,6 @@ The app `headworks` is the platform itself; see `operations/self_update/`.
 
 import shlex
 import time
-from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -117,15 +116,13 @@ def app_table(response: Apps, display: Display) -> list[str]:
         ]
         for app in response["apps"]
     ]
-    rows += [_candidate(app, {row[0] for row in rows}) for app in response.get("candidates", ())]
+    rows += [_candidate(app, {row[0] for row in rows}) for app in response["candidates"]]
     if not rows:
         return ["no apps"]
     head = ["APP", "RELEASE", "UNITS", "NODES", "STATE"]
     if not any(row[3] for row in rows):
         head, rows = [*head[:3], head[4]], [[*row[:3], row[4]] for row in rows]
-    reasons = [
-        f"{app['name']}/{name}: {reason}" for app in response["apps"] for name, reason in app.get("reasons", {}).items()
-    ]
+    reasons = [f"{app['name']}/{name}: {reason}" for app in response["apps"] for name, reason in app["reasons"].items()]
     reasons += [note for app in response["apps"] for note in (*_missing_notes(app), *_node_notes(app))]
     reasons += _stale_notes([app for app in response["apps"] if app["release"]])
     return [*columns(head, rows, display), *([""] if reasons else []), *reasons]
@@ -133,9 +130,6 @@ def app_table(response: Apps, display: Display) -> list[str]:
 
 def _nodes(app: AppShape) -> str:
     """How many instances each node reports, and its release if that differs: `first 2, edge 1 (1.3)`."""
-    if "nodes" not in app:  # an older system process has only the assignments
-        counts = Counter(node for nodes in app.get("instances", {}).values() for node in nodes)
-        return ", ".join(f"{node} {count}" for node, count in counts.most_common())
     cells = []
     for name, node in sorted(app["nodes"].items(), key=lambda entry: -len(entry[1]["instances"])):
         release = "" if node["number"] in (None, app["number"]) else f" ({node['release']})"
@@ -145,14 +139,14 @@ def _nodes(app: AppShape) -> str:
 
 def _missing_notes(app: AppShape) -> Iterator[str]:
     """A line for each instance that is assigned to a node but is not running."""
-    for name, reason in app.get("missing", {}).items():
+    for name, reason in app["missing"].items():
         if name not in app["reasons"]:
             yield f"{app['name']}/{name} is missing: {strip_controls(reason)}"
 
 
 def _node_notes(app: AppShape) -> Iterator[str]:
     """A line for each live node that runs another release than the current one, or cannot run the current one."""
-    for name, node in app.get("nodes", {}).items():
+    for name, node in app["nodes"].items():
         error = f": {strip_controls(node['error'])}" if node["error"] else ""
         if node["up"] and app["release"] and node["release"] not in (None, app["release"]):
             yield f"node {name} runs {app['name']} {node['release']} instead of {app['release']}{error}"
@@ -163,7 +157,7 @@ def _node_notes(app: AppShape) -> Iterator[str]:
 def _check_nodes(cli: CliContext, client: Client, name: str) -> None:
     """Fail if a node that runs the app could not switch to the current release. A rollback skips such nodes."""
     for app in _apps(client):
-        if app["name"] == name and any(node["error"] and node["release"] for node in app.get("nodes", {}).values()):
+        if app["name"] == name and any(node["error"] and node["release"] for node in app["nodes"].values()):
             for line in _node_notes(app):
                 cli.message(line, "red")
             raise click.exceptions.Exit(Exit.FAILED)
@@ -182,7 +176,7 @@ def _state(app: AppShape) -> str:
     upgrade = app["upgrade"]
     if upgrade is None:
         rolled_back = f"rolled back {short_names(app['rolled_back'])}" if app["rolled_back"] else ""
-        untested = f"not tested yet: {', '.join(app['untested'])}" if app.get("untested") else ""
+        untested = f"not tested yet: {', '.join(app['untested'])}" if app["untested"] else ""
         return "; ".join(filter(None, (rolled_back, untested)))
     if upgrade["paused"]:
         return f"deployment of {upgrade['to']} paused: {short_names(upgrade['paused'])}"
@@ -221,7 +215,7 @@ def start_app(cli: CliContext, app: str, timeout_s: float | None) -> None:
     """
     response = cli.client().fetch(Apps, "GET", "/v1/apps")
     known = {entry["name"] for entry in response["apps"]}
-    matches = (entry for entry in response.get("candidates", ()) if app in (entry["app"], Path(entry["path"]).name))
+    matches = (entry for entry in response["candidates"] if app in (entry["app"], Path(entry["path"]).name))
     if app not in known and (candidate := next(matches, None)) is not None:
         deploy_candidate(cli, Path(candidate["path"]), timeout_s)
         return
@@ -292,7 +286,8 @@ def upgrade(cli: CliContext, /, app: str | None, release: str | None, control: s
 
     Without APP, or with a version or path in its place, this command is equivalent to `hw self-update`.
     """
-    only_wait, body = options.pop("only_wait"), _release_body(release, options.pop("allow_move"))
+    only_wait = options.pop("only_wait")
+    body = {"release": release, "allow_move": options.pop("allow_move")}
     if app is None or _is_platform(app):
         if control is not None or only_wait:
             hint = "run `hw rollback headworks` to restore the previous version"
@@ -339,7 +334,7 @@ def _apps(client: Client) -> list[AppShape]:
 
 def _untested(client: Client, app: str) -> list[str]:
     """The services of the current release whose smoke tests have yet to run."""
-    return next((entry.get("untested", []) for entry in _apps(client) if entry["name"] == app), [])
+    return next((entry["untested"] for entry in _apps(client) if entry["name"] == app), [])
 
 
 def _outcome_line(app: str, release: ReleaseShape, untested: list[str]) -> str:
@@ -367,18 +362,13 @@ def rollback(cli: CliContext, /, app: str | None, release: str | None, **options
 
     `hw rollback headworks` rolls back Headworks itself after `hw self-update`.
     """
-    body = _release_body(release, options.pop("allow_move"))
+    body = {"release": release, "allow_move": options.pop("allow_move")}
     if app == OF_PLATFORM:
         show_update(cli, roll_back(cli.message, cli.home, release, UpdateOptions(**options)))
         return
     _change(cli, app or "main", "rollback", body, options)
     if app in (None, "main"):
         cli.message("a rollback does not undo edits to scripts and other files; revert them yourself", "yellow")
-
-
-def _release_body(release: str | None, may_move: bool) -> Answer:
-    """Older system processes reject `allow_move`, so it is sent only if set."""
-    return {"release": release, **({"allow_move": True} if may_move else {})}
 
 
 def _change(cli: CliContext, app: str, verb: str, body: Answer, options: Answer) -> None:
@@ -442,7 +432,7 @@ def releases(cli: CliContext, app: str) -> None:
     `hw releases headworks` lists the installed versions of Headworks.
     """
     installed = versions_of(cli.home) if app == OF_PLATFORM else None
-    if installed is not None:  # works even if the platform is down or runs an older version
+    if installed is not None:  # works even if the platform is down
         response = cast(Releases, {"schema": "hw.releases/1", "app": app, "releases": platform_history(installed)})
     else:
         response = cli.client().fetch(Releases, "GET", target(app, "releases"))
@@ -495,10 +485,7 @@ def versions(cli: CliContext) -> None:
     A release digest is the SHA-256 of its source files. The table abbreviates digests; --json prints them in full.
     """
     client = cli.client()
-    try:
-        entries = client.fetch(Apps, "GET", "/v1/apps")["apps"]
-    except NotFound:  # the platform runs an older version of Headworks
-        entries = []
+    entries = client.fetch(Apps, "GET", "/v1/apps")["apps"]
     apps = [_versions_of(client, entry) for entry in entries if entry["release"] is not None]
     installed = versions_of(cli.home)
     running = next((entry["name"] for entry in platform_history(installed) if entry["in_use"]), "") if installed else ""
@@ -530,7 +517,7 @@ def _versions_of(client: Client, app: AppShape) -> Answer:
     digests = {release["name"]: release["digest"] for release in releases}
     return {
         "name": app["name"], "release": app["release"], "digest": digests.get(app["release"] or "", ""),
-        "others": list(others), "digests": digests, "stale": app.get("stale", ""), "nodes": app.get("nodes", {}),
+        "others": list(others), "digests": digests, "stale": app["stale"], "nodes": app["nodes"],
     }  # fmt: skip
 
 

@@ -283,7 +283,7 @@ def with_existing_topics(client: Client, planned: Plan, old: PlatformSpec | None
     """Compare newly declared topics with their actual settings, if they already exist."""
     names, batch_size = newly_declared(old, new), 50
     actual: ActualTopics = {}
-    with as_platform(), suppress(Refused):  # a planner may not list topics; an older system process lacks `actual`
+    with as_platform():  # a planner may not list topics
         for batch in batched(names, batch_size):
             query = "&".join(f"actual={name}" for name in batch)
             response = client.call("GET", f"/v1/topics?{query}", timeout_s=CHANGE_S)

@@ -86,8 +86,8 @@ def events(cli: CliContext, /, name: str | None, follow: bool, limit: int, since
         "kind": list(kinds) or None,
         "since": None if since is None else instant(since, time.time()),
     }
-    if of_changes:  # the kinds keep a node with an older version from returning all its events
-        query |= {"changes": 1, "kind": list(kinds or ("Changed", "ChangeFailed")), "by": list(options["by"])}
+    if of_changes:
+        query |= {"changes": 1, "by": list(options["by"])}
         query["subject"] = [*options["subject"], *([name] if name else [])]
     has_limit = click.get_current_context().get_parameter_source("limit") is not click.core.ParameterSource.DEFAULT
     if of_changes and since and not has_limit:
@@ -181,9 +181,6 @@ def change_lines(response: Events, display: Display, *, with_plans: bool) -> lis
 
 def _change_lines(event: EventShape, display: Display, *, with_plans: bool) -> Iterator[str]:
     change = event["data"]
-    if "outcome" not in change:  # a summary, from a node that was rolled back to an older version
-        yield event_line(event, display)
-        return
     plan, git, omitted = settings_in(change.get("plan", ())), change.get("git", {}), change.get("omitted", 0)
     notes = [pluralize(len(plan) + omitted, "setting")] if plan else []
     if any(setting.is_missing_plan for setting in plan):

@@ -30,7 +30,7 @@ from headworks.client.responses import (
     NodeTopicsShape,
 )
 from headworks.client.waiting import retry_unavailable
-from headworks.errors import Conflict, Denied, NotFound, Unavailable
+from headworks.errors import Conflict, NotFound, Unavailable
 from headworks.exit_codes import Exit
 from headworks.foundation.control_characters import one_line
 from headworks.foundation.sizes import pluralize
@@ -110,14 +110,13 @@ def node() -> None:
 )
 @output_options
 @click.pass_obj
-def invite(cli: CliContext, /, cloud_init: bool, setup: Path | None, edge: bool, **options: Any) -> None:
+def invite(cli: CliContext, /, cloud_init: bool, setup: Path | None, **options: Any) -> None:
     """Create a join token for a new node.
 
     Prints a `hw node join` command to run on the other machine, where Headworks must be installed. The token is
     single-use and expires after an hour. The first invitation makes this machine the first node, from which the other
     nodes receive cluster updates. The options apply to this node.
     """
-    options |= {"edge": True} if edge else {}  # an older system process rejects the field
     if cloud_init:
         response = invite_with_user_data(cli.client(), options, setup, JOIN_TIMEOUT_S)
     elif setup:
@@ -255,11 +254,7 @@ def show(cli: CliContext, name: str | None) -> None:
     client = cli.client()
     if name == socket.gethostname() and not client.fetch(NodeList, "GET", "/v1/nodes")["nodes"]:
         name = None
-    try:
-        response = client.fetch(InventoryList, "GET", "/v1/inventory", node=name, timeout_s=JOIN_TIMEOUT_S)
-    except Denied as error:
-        error.hint = error.hint or "nodes of version 0.1.0 report no inventory or capabilities; see `hw node ls`"
-        raise
+    response = client.fetch(InventoryList, "GET", "/v1/inventory", node=name, timeout_s=JOIN_TIMEOUT_S)
     cli.show(response, inventory_view, _names)
     if response.get("unreachable"):
         raise click.exceptions.Exit(Exit.UNREACHABLE)
@@ -556,7 +551,7 @@ def _warn(cli: CliContext, response: NodeList | Fleet) -> None:
     if response["warning"]:
         cli.message(response["warning"], "yellow")
     for node in response["nodes"]:
-        if reason := node.get("refuses"):
+        if reason := node["refuses"]:
             text = f"{node['name']} is ignoring the cluster store and keeps its current units: {reason}"
             cli.message(f"{text}; run `hw node accept {node['name']}` to accept the store", "yellow")
 
@@ -569,7 +564,7 @@ def _table(response: NodeList, display: Display) -> list[str]:
     """`hw.nodes/1` as a table."""
     rows = []
     for node in response["nodes"]:
-        flags = ("first", node["first"]), ("this node", node["here"]), ("drained", node.get("draining"))
+        flags = ("first", node["first"]), ("this node", node["here"]), ("drained", node["draining"])
         notes = [text for text, applies in flags if applies]
         state = display.paint(node["state"], STATE_COLOURS.get(node["state"], ""))
         if node["state"] == "down":

@@ -21,7 +21,7 @@ from headworks.client.waiting import retry_unavailable
 from headworks.errors import Error, Refused
 from headworks.exit_codes import Exit
 from headworks.names import instance_of, run_number, short, short_names
-from headworks.operations.drift import refuse_first_version, warn_of_edits
+from headworks.operations.drift import warn_of_edits
 from headworks.operations.times import ahead, clock
 lazy from headworks.host.output.reader import LogQuery
 lazy from headworks.host.output.written import is_fully_journaled
@@ -95,8 +95,6 @@ def run(cli: CliContext, /, name: str, detach: bool, timeout_s: float | None, **
         if again is not None:
             raise click.UsageError("`--again` reuses the original arguments and does not accept new ones")
         args["arguments"] = [readable(argument) for argument in options["arguments"]]
-    if again is not None or options["arguments"]:
-        refuse_first_version(cli.client(), "pass arguments or `--again`")
     request = submit_request(cli, client, "run", [name], **args)
     turn = _Turn(cli, client, name, request)
     if detach or at is not None:
@@ -157,18 +155,18 @@ class _Turn:
 
 def turn_of(instances: Iterable[InstanceShape], request: Request) -> tuple[bool, str]:
     """Whether the requested run has started, and a note on what it replaces or waits for. Pure."""
-    prefixes = (f"run requested by {request['by']}", f"run asked by {request['by']}")  # the latter in version 0.1.0
+    prefix = f"run requested by {request['by']}"
     for instance in instances:
         runs = [
             run for run in (instance["run"], instance["last"]) if run is not None and run["request"] == request["id"]
         ]
         if runs:
-            detail = runs[0]["cause"].removeprefix(prefixes[0]).removeprefix(prefixes[1]).removeprefix(", ")
+            detail = runs[0]["cause"].removeprefix(prefix).removeprefix(", ")
             notes = [f"{short(runs[0]['id'])} starts {detail}"] if detail.startswith("in place of") else []
             retries = [cause for cause in instance["waiting"] if cause.startswith("retry ")]
             return True, "; ".join([*notes, *(f"next in the queue is {cause}" for cause in retries[:1])])
     for instance in instances:
-        if any(cause.startswith(prefixes) for cause in instance["waiting"]):
+        if any(cause.startswith(prefix) for cause in instance["waiting"]):
             run, unit = instance["run"], instance["unit"]
             reason = f"{short(run['id'])} is still running" if run is not None else unit["reason"] or unit["found"]
             return False, f"{short(name_of(unit))} is queued: {reason}"

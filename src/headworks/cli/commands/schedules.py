@@ -28,7 +28,6 @@ from headworks.errors import Error, NotFound, Refused
 from headworks.foundation.durations import span
 from headworks.model.supervision.selection import Selector
 from headworks.names import short, unit_of
-from headworks.operations.drift import refuse_first_version
 from headworks.operations.times import ahead, clock, end, instant, is_time, last_moment
 lazy from headworks.cli.commands.configuration import applied
 lazy from headworks.operations.machine_hints import other_zones
@@ -63,10 +62,6 @@ def _submit(cli: CliContext, verb: str, selection: Mapping[str, Any], timeout_s:
         if not everything or error.code != "nothing_selected":
             raise
         request = nothing_selected(verb)
-    except Refused:
-        if everything and cli.node is None:
-            refuse_first_version(client, f"{verb} all")
-        raise
     else:
         request = until_closed(cli, client, request, timeout_s=timeout_s)
     print_result(cli, request)
@@ -190,9 +185,6 @@ def next(cli: CliContext, /, name: str | None, count: int | None, **options: Any
     suppressed = None if options["only_real"] else 1
     if cli.is_person and name is None and count is None and since is None and until is None:
         shown = client.next(count=UNITS_MAX, suppressed=suppressed, each=1)
-        units = [(firing["unit"], firing.get("node")) for firing in shown["firings"]]
-        if len(set(units)) < len(units):  # a system process of the 0.1.0 preview ignores `each`
-            del shown["firings"][FIRINGS:]
     else:
         shown = client.next(unit, count or FIRINGS, since=since, until=until, suppressed=suppressed)
     if until is not None and is_time(options["until"]) and clock(until, now=now) == clock(until):  # not today

@@ -46,7 +46,7 @@ NODES_MAX = 10  # with more nodes, their instance counts are omitted
 UNMET_MAX, REASON_LINES, WORDS = 5, 2, 2  # so that everything fits on 24 lines
 UNHEALTHY = ("topics_trouble", "without_node", "faults", "store_unreachable")  # exit status 3
 WARNINGS = ("conditions", "stale", "damages", "machine", "stage_problems", "stage_warnings")
-# These kinds of condition are printed from fields of their own, which older system processes also return.
+# These kinds of condition are printed from fields of their own.
 KINDS_WITH_FIELDS = frozenset(
     {"unit", "store", "cluster-store", "topics", "topics-warning", "fault", "incident", "damage", "machine", "backup"}
     | {"stage", "stage-warning"}

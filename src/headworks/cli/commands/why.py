@@ -11,7 +11,7 @@ from headworks.cli.declaration import declare
 from headworks.cli.options import output_options, unit_name, which_node
 from headworks.cli.text import Display, age, cut, wrap_line
 from headworks.client import Client
-from headworks.client.responses import Apps, Condition, Fault, Why
+from headworks.client.responses import Apps, Condition, Why
 from headworks.errors import NotFound
 from headworks.foundation.control_characters import strip_controls
 from headworks.names import EVERY, short, short_names, spellings, split_node, unit_of
@@ -59,15 +59,12 @@ def why(cli: CliContext, name: str) -> None:
 
 def _unplaced_instances(client: Client, name: str) -> dict[str, list[str]]:
     """The matching instances that no node runs, with the reasons. Only cluster apps have any."""
-    try:
-        apps = client.fetch(Apps, "GET", "/v1/apps")["apps"]
-    except NotFound:  # a system process of the 0.1.0 preview has no deployed apps
-        return {}
+    apps = client.fetch(Apps, "GET", "/v1/apps")["apps"]
     (local_name, wanted_node), matches = split_node(name), dict[str, list[str]]()
     for app in apps:
-        unplaced = {key: reason for key, reason in app.get("reasons", {}).items() if key not in app["instances"]}
-        errors = {node: actual["error"] for node, actual in app.get("nodes", {}).items() if actual["error"]}
-        for key, reason in (unplaced | app.get("missing", {})).items():
+        unplaced = {key: reason for key, reason in app["reasons"].items() if key not in app["instances"]}
+        errors = {node: actual["error"] for node, actual in app["nodes"].items() if actual["error"]}
+        for key, reason in (unplaced | app["missing"]).items():
             instance, node = split_node(f"{app['name']}/{key}")
             if local_name in spellings(instance) and wanted_node in ("", EVERY, node):
                 matches[f"{app['name']}/{key}"] = [
@@ -77,12 +74,12 @@ def _unplaced_instances(client: Client, name: str) -> dict[str, list[str]]:
     return matches
 
 
-def _conditions(response: Why) -> list[Condition | Fault]:
-    """The conditions that the explanation does not already cover. An older system process returns only faults."""
+def _conditions(response: Why) -> list[Condition]:
+    """The conditions that the explanation does not already cover."""
     return [
         condition
-        for condition in response.get("conditions") or response.get("faults") or ()
-        if condition.get("kind") != "unit"
+        for condition in response.get("conditions", ())
+        if condition["kind"] != "unit"
         and condition["id"] != "store:shared"
         and condition["text"] != response.get("topics_trouble")
     ][:CONDITIONS_MAX]
@@ -135,7 +132,7 @@ def view(response: Why, display: Display) -> list[str]:
     if response.get("shared_store"):
         lines += wrap_line(f"  store   {strip_controls(response['shared_store'])}", display.width, hang=10)
     for condition in _conditions(response):
-        label = "fault" if condition.get("failed", True) else "warning"
+        label = "fault" if condition["failed"] else "warning"
         lines += wrap_line(f"  {label:<7} {short_names(strip_controls(condition['text']))}", display.width, hang=10)
         if condition["fix"]:
             lines += wrap_line(f"  fix     {strip_controls(condition['fix'])}", display.width, hang=10)

@@ -15,7 +15,7 @@ _RESULTS = {"redone": "processed again", "reported": "incident", "repaired": "re
 
 
 def fetch_records(cli: CliContext, app: str) -> list[Answer]:
-    """The entries from all nodes; none if the platform is older. An app without stages waits for no other node."""
+    """The entries from all nodes; none if the platform is down. An app without stages waits for no other node."""
     client = cli.client().at_once()
     try:
         if not client.call("GET", PATH, app=app)["has_stages"]:

@@ -185,7 +185,7 @@ def _prepared(
                 fetch = partial(_fetched, caller, parameter)
                 values[key] = tuple(map(fetch, value)) if isinstance(value, tuple) else fetch(value)
     changes_version = name == "self-update" or (name == "rollback" and values["app"] == "headworks")
-    # An older system process rejects the requests of a grant.
+    # A change of version must finish even if the grant ends meanwhile.
     return as_platform() if changes_version or declaration_of(command).is_privileged else nullcontext()
 
 

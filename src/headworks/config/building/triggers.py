@@ -128,7 +128,7 @@ def _on_start(declared: Declared, settings: Trigger, zone: str, path: Path) -> S
 
 
 def _on_apply(declared: Declared, settings: Trigger, zone: str, path: Path) -> Sequence[triggers.Trigger]:
-    """Stored as `OnStart` with `UnitSpec.on_apply`, which older versions can read."""
+    """Stored as `OnStart` with `UnitSpec.on_apply`."""
     if declared.kind != "task":
         declared.refuse(path, "`on-apply` is only for tasks", "a service restarts when its definition changes")
     elif any(trigger.on_start for trigger in declared.settings.trigger or ()):

@@ -60,7 +60,7 @@ class UnitLimits(Section):
     @model_validator(mode="before")
     @classmethod
     def _cpu_as_quota(cls, limits: Any, info: ValidationInfo) -> Any:
-        """Read a bare number in `cpu` as `cpus`, unless version 0.1.0 accepted the same map as rlimits."""
+        """Read a bare number in `cpu` as `cpus` if it is a fraction or next to a cgroup limit."""
         if not isinstance(limits, dict) or not isinstance(limits.get("cpu"), str):
             return limits
         try:

@@ -40,7 +40,6 @@ export const PAGES = [
   { name: "units", title: "Units", page: units },
   { name: "unit", within: "units", page: unit },
   { name: "apps", title: "Apps", page: apps },
-  { name: "versions", within: "apps", page: apps }, // for older links
   { name: "services", title: "Services", page: services },
   { name: "logs", title: "Logs", page: logs },
   { name: "schedule", title: "Schedule", page: schedule },

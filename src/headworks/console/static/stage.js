@@ -53,7 +53,7 @@ function recent(view, title, topic) {
 
 /** `stage`: the `stage` of the instance's spec. */
 export async function pipeline(view, instance, stage) {
-  const detail = await view.get(`v1/stages/${instance}`).catch((fault) => { if (!nodeIn(instance)) throw fault; }); // an older node lacks the endpoint
+  const detail = await view.get(`v1/stages/${instance}`).catch((fault) => { if (!nodeIn(instance)) throw fault; }); // another node may be unreachable
   if (!detail) return null;
   const summary = (...more) => panel("Pipeline", command(`hw stage try ${short(instance)}`), definition(stage, detail), detail.progress.map(progressOf), more);
   if (nodeIn(instance)) return summary(); // that node may have its own topics

@@ -106,24 +106,18 @@ def pull_secrets(client: Client, app: str, names: Set[str], generated: Set[str])
     """Fetch an app's shared secrets from other nodes. Validation reports those that remain missing."""
     if names or generated:
         body = {"names": sorted(names), "app": app, "generated": sorted(generated)}
-        with suppress(NotFound):  # an older system process has no such endpoint
-            client.call("POST", "/v1/secrets", body, timeout_s=CHANGE_S)
+        client.call("POST", "/v1/secrets", body, timeout_s=CHANGE_S)
 
 
 def local_units(client: Client, *, is_home: bool = True) -> Callable[[UnitSpec], bool]:
     """A predicate for the units that may be placed on this node. `is_home`: units without `node:` run here."""
     nodes = client.fetch(NodeList, "GET", "/v1/nodes")["nodes"] if load(client.home) is not None else ()
-    own = next(
-        (Node(node["name"], node["labels"], edge=node.get("edge", False)) for node in nodes if node["here"]), None
-    )
+    own = next((Node(node["name"], node["labels"], edge=node["edge"]) for node in nodes if node["here"]), None)
 
     @cache
     def supports(capability: str) -> bool:
-        with suppress(NotFound):  # an older system process has no such endpoint
-            return bool(
-                client.fetch(InventoryList, "GET", "/v1/inventory")["nodes"][0]["capabilities"][capability]["available"]
-            )
-        return False
+        inventory = client.fetch(InventoryList, "GET", "/v1/inventory")["nodes"][0]
+        return bool(inventory["capabilities"][capability]["available"])
 
     def is_local(unit: UnitSpec) -> bool:
         if own is None:
@@ -283,9 +277,9 @@ def _activate(
     code = roll_out(listener, client, prepared, announced, timeout_s=remaining_s)
     summary = {"app": prepared.release.app, "release": prepared.release.name, "number": announced["release"]}
     for app in retry_unavailable(client, partial(client.fetch, Apps, "GET", "/v1/apps"))["apps"]:
-        if app["name"] == prepared.release.app and app.get("nodes"):
+        if app["name"] == prepared.release.app and app["nodes"]:
             summary["pending"] = [name for name, node in app["nodes"].items() if node["number"] != app["number"]]
-        if app["name"] == prepared.release.app and app.get("untested"):
+        if app["name"] == prepared.release.app and app["untested"]:
             summary["untested"] = app["untested"]
     return {"schema": "hw.deploy/1", **summary, "exit_code": code}
 

@@ -189,9 +189,9 @@ def report_failure(listener: Listener, client: Client, app: str, code: int) -> N
     with suppress(Error):
         apps = {entry["name"]: entry for entry in client.fetch(Apps, "GET", "/v1/apps")["apps"]}
         entry = apps.get(app)  # an app is not listed after its first deployment has failed
-        release, reason = (entry["release"], entry.get("rolled_back", "")) if entry else (None, "")
+        release, reason = (entry["release"], entry["rolled_back"]) if entry else (None, "")
         running = f"{app} {release} is running" if release else f"no release of {app} is running"
-        if entry and release and entry.get("untested"):
+        if entry and release and entry["untested"]:
             running = untested_note(app, release, entry["untested"])
         lines.append(f"{running}. {short_names(reason)}".rstrip())
     lines.append("Git reports success because it stored the commit. To detect this in a script, run")

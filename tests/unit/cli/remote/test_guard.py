@@ -135,7 +135,6 @@ def test_a_declaration_applies_only_to_its_command() -> None:
         ("operator", "topic reset g logs --to latest", Denied),
         ("operator", "upgrade", Denied),
         ("operator", "upgrade 0.4.0", Denied),
-        ("operator", "upgrade shop --installed", Denied),
         ("operator", "rollback headworks", Denied),
         ("operator", "rollback", Permitted),
         ("deployer:shop", "deploy . --app blog", Denied),

@@ -32,7 +32,7 @@ export async function changeHistory(view, choice) {
     oninput: (event) => { view.set({ [name]: event.currentTarget.value.trim() }); view.draw(); } })));
   const filters = Object.keys(FILTERS).filter((name) => view.query[name]).map((name) => [name, view.query[name]]);
   const limit = view.changesLimit ?? FIRST;
-  const query = new URLSearchParams([["changes", 1], ["kind", "Changed"], ["kind", "ChangeFailed"], ["limit", limit], ...filters]);
+  const query = new URLSearchParams([["changes", 1], ["limit", limit], ...filters]);
   const { events, unreachable = [] } = await view.get(`v1/events?${query}`);
   const entries = events.map((event) => view.keep(`change ${event.seq} ${event.node}`, () => entry(event))).reverse(); // kept, so that a plan stays open
   return [
