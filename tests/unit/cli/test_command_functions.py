@@ -48,7 +48,8 @@ def test_invalid_time_arguments_are_refused(text: str) -> None:
 
 
 def unit(kind: str, wanted: str, found: str) -> dict[str, Any]:
-    return {"app": "main", "name": f"{kind}-{found}", "instance": None, "kind": kind, "wanted": wanted, "found": found}
+    identity = {"app": "main", "name": f"{kind}-{found}", "instance": None}
+    return identity | {"kind": kind, "wanted": wanted, "found": found, "on_start": True}
 
 
 def test_up_distinguishes_pending_from_failed_units() -> None:

@@ -168,7 +168,7 @@ def add(cli: CliContext, /, host: str, **given: Any) -> None:
                 InvitationShape,
                 "POST",
                 "/v1/nodes/invitations",
-                {"edge": True} if given["edge"] else {},
+                {"edge": given["edge"]},
                 timeout_s=JOIN_TIMEOUT_S,
             )["word"]
         )
