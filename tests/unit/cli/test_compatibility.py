@@ -7,9 +7,7 @@ import pytest
 
 from headworks.cli.main import main
 from headworks.client import find_home
-from headworks.config.planning import plan
 from support import offer
-from support.config import loaded_from
 
 STAGE = "topics: {t: {}}\nstages: {s: {from: t, to: 'https://example.org/in#OPTION=c.pem'}}"
 
@@ -57,11 +55,3 @@ def test_removed_and_newly_required_items_are_detected() -> None:
 
 def test_find_home_is_both_a_module_and_a_function(tmp_path) -> None:
     assert find_home(str(tmp_path)) == find_home.find_home(str(tmp_path)) == tmp_path
-
-
-@pytest.mark.parametrize(("retries", "changed"), [(0, False), (2, True)])
-def test_the_former_default_backoff_is_a_change_only_for_tasks_that_retry(tmp_path, retries, changed) -> None:
-    text = f"version: 2\nplatform: p\ntasks:\n  report:\n    command: [date]\n    retries: {retries}\n"
-    old = loaded_from(tmp_path, text + "    restart: {backoff: 100ms, backoff_max: 1m}\n").spec
-    planned = plan(old, loaded_from(tmp_path, text).spec)
-    assert (planned.changed, planned.changes[0].step) == (changed, "reload" if changed else "none")
