@@ -131,7 +131,6 @@ class Layout:
     CONSOLE_LOG = "runtime/console/log"  # its output
     CONSOLE_ADDRESS = "runtime/console/address"  # its listen address
     CONSOLE_SCRATCH = "runtime/console/scratch"  # temporary files of the reports that it computes
-    CONSOLE_ACCESS = "runtime/console/access.json"  # its tokens and sessions, as digests
     SQL_FOLDER = "runtime/sql"  # the SQL endpoint
     SQL_LOG = "runtime/sql/log"  # its output
     SQL_SCRATCH = "runtime/sql/scratch"  # temporary files of its queries

@@ -34,7 +34,6 @@ LISTED_PER_S = 20_000  # … a quick one every N / LISTED_PER_S seconds
 STAMPS_PER_S = 5_000  # or N directories / STAMPS_PER_S
 SETTLED_S = 3.0  # for this long, a directory may change again without a new mtime, so it is listed again
 WAITING_MAX = 10_000  # pending files, oldest first; the rest are picked up by a later scan
-OLD_MARK_BITS = 40  # the width of legacy marks, which are the low bits of current ones
 
 Seen = Callable[[int], bool]
 
@@ -105,18 +104,18 @@ class FolderScanner:
             self._list(steady, seen, thorough=False)
         return self._complete(steady, seen, limit)
 
-    def is_unchanged(self, path: str, mark: int) -> bool:
-        """Whether a file still has this mark. If not, any file at that path is treated as new."""
+    def is_unchanged(self, path: str, is_expected: Seen) -> bool:
+        """Whether a file still has the expected mark. If not, any file at that path is treated as new."""
         file = self._file_state(path)
-        if file is not None and mark in (file.mark, old_mark(file.mark)):
+        if file is not None and is_expected(file.mark):
             return True
         self._recheck_paths.add(path)
         return False
 
     def marks(self) -> set[int]:
-        """The current and legacy marks of all existing files. Stats every file."""
+        """The marks of all existing files. Stats every file."""
         files = (self._file_state(path) for path, _ in Listing(self._directory, self._pattern))
-        return {number for file in files if file is not None for number in (file.mark, old_mark(file.mark))}
+        return {file.mark for file in files if file is not None}
 
     @property
     def count(self) -> int:
@@ -250,10 +249,5 @@ def mark_of(path: str, stat: os.stat_result, *, may_move: bool = False) -> int:
     """A fingerprint that changes when the file is written or replaced. Its 53 bits fit in any JSON number."""
     inode = 0 if may_move else stat.st_ino
     identity = f"{path}\0{inode}\0{stat.st_mtime_ns}\0{stat.st_size}".encode("utf-8", "surrogateescape")
-    lower = int.from_bytes(hashlib.blake2b(identity, digest_size=OLD_MARK_BITS // 8).digest(), "big")
-    return (zlib.crc32(identity) & 0x1FFF) << OLD_MARK_BITS | lower
-
-
-def old_mark(mark: int) -> int:
-    """The shorter, legacy form of a mark."""
-    return mark & ((1 << OLD_MARK_BITS) - 1)
+    lower = int.from_bytes(hashlib.blake2b(identity, digest_size=5).digest(), "big")
+    return (zlib.crc32(identity) & 0x1FFF) << 40 | lower

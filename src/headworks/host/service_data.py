@@ -40,7 +40,7 @@ def upgrade_file(home: Path, service: str) -> Path:
 
 
 def describe_upgrade(record: Record, service: str) -> Record:
-    """Add the texts, which the journals of version 0.2.0 lack."""
+    """Add the title and the commands, which follow from the name of the service."""
     command = f"hw service upgrade {service}"
     return replace(record, title=f"the upgrade of {service}", resume=command, abort=f"{command} --abort")
 

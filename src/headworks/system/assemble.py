@@ -21,7 +21,7 @@ from headworks.home import Layout
 from headworks.host import processes
 from headworks.host.cgroups.delegation import release_subtree
 from headworks.host.failpoints import failpoint
-from headworks.host.permissions import close_to_others
+from headworks.migrations.home_files import migrate_files
 from headworks.model.keys import PLATFORM_KEY
 from headworks.model.state import State
 from headworks.system.boot.connection import BootConnection
@@ -72,7 +72,7 @@ async def assemble(home: Path, closing: AsyncExitStack) -> SystemContext:
     """Load the state and connect the components, without starting them."""
     directory = home / Layout.SYSTEM_FOLDER
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-    close_to_others(home)
+    migrate_files(home)
     version = OwnVersion(home)
     store, lost = await store_repair.open_store_of(home)
     closing.push_async_callback(store.close)

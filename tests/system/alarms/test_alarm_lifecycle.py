@@ -219,12 +219,16 @@ def test_the_history_is_imported_from_events_and_an_unwritable_journal_is_report
         wait_for(lambda: not alarms(here), "the retirement")
         here.hw("debug", "system", "hold").good()
         shutil.rmtree(journal := here.home / Layout.EPISODES)  # as in a home of 0.4.0
+        here.hw("debug", "system", "release").good()
+        assert [item["key"] for item in here.hw("alert", "history", "rule:*", "--json").json["episodes"]] == ["old"]
+        here.hw("debug", "system", "hold").good()
+        imported = journal.rename(here.root / "episodes")
         journal.symlink_to("missing")
         here.hw("debug", "system", "release").good()
         send(here, {"new": 99})
         for id in ("rule:hot:new", "faults:history:episodes"):
             wait_for(lambda id=id: ("AlertRaised", id) in chat.alerts(), id)
-        journal.unlink()
+        imported.rename(journal.with_name("missing"))
         wait_for(lambda: ("AlertSolved", "faults:history:episodes") in chat.alerts(), "the repair")
         here.hw("debug", "system", "restart").good()
         episodes = here.hw("alert", "history", "rule:*", "--json").json["episodes"]

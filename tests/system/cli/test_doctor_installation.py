@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pytest
 
-from headworks.client import Client
 from headworks.home import Layout
 from headworks.host import sshd
 from headworks.host.boot_process import install_boot
@@ -21,21 +20,19 @@ def test_doctor_checks_empty_files() -> None:
         here.up("topics: {t: {schema: s.json}}")
         schema = here.home / Layout.TOPIC_SCHEMAS / "t/1.0.json"
         wait_for(schema.exists)
-        Client(here.home).call("POST", "/v1/console/access", {"name": "ann"})
         here.hw("down").good()
         assert troubles(here, "empty-files") == []
         repairable = [schema, *(here.home / Layout.BOOT_CODE).rglob("*.py*")]
         repairable += [here.home / name for name in (Layout.PLATFORM_NAME, Layout.APPLIED_FILES, Layout.SYSTEM_SECRET)]
-        for path in (*repairable, here.home / Layout.CONSOLE_ACCESS):
+        for path in repairable:
             path.write_bytes(b"")
-        assert len(troubles(here, "empty-files")) == 3
+        assert len(troubles(here, "empty-files")) == 2
         assert "is empty" in troubles(here, "boot-copy")[0]
 
         assert "1.0.json is corrupt" in here.hw("up", ".", "--wait").good().err
         assert wait_for(lambda: json.loads(schema.read_text())) == {"type": "object"}
         assert [path for path in repairable if path.suffix != ".pyc" and not path.stat().st_size] == []
-        (remaining,) = troubles(here, "empty-files")
-        assert Layout.CONSOLE_ACCESS in remaining
+        assert troubles(here, "empty-files") == []
 
 
 def test_emptied_boot_code_of_another_version_is_not_kept(tmp_path: Path) -> None:

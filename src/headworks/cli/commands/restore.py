@@ -32,8 +32,8 @@ from headworks.foundation import files
 from headworks.home import Layout
 from headworks.host.accounts import acting_as, login_name, user_of
 from headworks.host.data_directories import LOST_AND_FOUND
-from headworks.host.grant_files import console_entries, read_grants
 from headworks.host.offsite_status import BackupStatus, KitStatus, write_status
+from headworks.migrations.console_credentials import grants_after_import
 from headworks.model.limits import NAME
 from headworks.model.offsite import offsite_settings
 from headworks.names import short
@@ -340,8 +340,9 @@ def _finish(
 
 def _warn_of_grants(cli: CliContext, home: Path) -> None:
     with suppress(OSError, msgspec.DecodeError):  # the platform reports an unreadable file
-        access = read_grants(home, time.time())
-        if tokens := ", ".join(entry.name for entry in console_entries(access) if entry.kind == "token"):
+        access = grants_after_import(home, time.time())  # the first start writes it, as the platform's user
+        local = (token for token in access.credentials.values() if token.server == access.server)
+        if tokens := ", ".join(access.grants[token.grant].name for token in local if token.kind == "token"):
             text = f"the restored console tokens ({tokens}) are valid even if they were revoked after the backup"
             cli.message(f"warning: {text}; revoke obsolete ones with `{command(home)} console rm NAME`", "yellow")
         if access.suspended:

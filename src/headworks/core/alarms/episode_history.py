@@ -1,4 +1,4 @@
-"""Episodes as the API represents them, their ranking, and their import from events. Pure."""
+"""Episodes as the API represents them, and their ranking. Pure."""
 
 from collections.abc import Iterable
 
@@ -6,14 +6,9 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from headworks.core.alarms.episode_recording import RESOLVED, episode_id, has_episodes
 from headworks.model.alarms.episodes import Episode, EpisodeNote, Notified
 from headworks.model.cluster.merged_response import with_node_suffix
-from headworks.model.events import HistoryEvent
 
-EPISODE_EVENTS = frozenset(
-    f"{prefix}Alert{change}" for prefix in ("", "Quiet") for change in ("Raised", "Repeated", "Taken", "Solved")
-)
 RANKED_MAX = 20
 
 
@@ -76,33 +71,8 @@ def _text(episode: Episode) -> str:
     return with_node_suffix(episode.text, episode.node, "") if episode.node else episode.text
 
 
-def episodes_of(events: Iterable[HistoryEvent], node: str = "") -> list[Episode]:
-    """The history of version 0.4.0, newest first, from events that are oldest first. Each alert is one episode."""
-    episodes = dict[str, Episode]()
-    for event in filter(lambda event: has_episodes(event.about) and not event.data.get("summary"), events):
-        data = event.data
-        since_at = data.get("since", event.at)
-        id = episode_id(node, event.about, since_at)
-        text = event.about if event.kind.endswith("Taken") else event.text
-        episode = episodes.get(id) or Episode(id, event.about, int(event.at * 1000), text, "", since_at, event.at)
-        episode = replace(
-            episode,
-            alert_since_at=since_at,
-            severity=data.get("severity") or ("critical" if data.get("failed") else "warning"),
-            silenced=episode.silenced or bool(data.get("silenced")),
-            is_shared=bool(data.get("shared")),
-        )
-        if data.get("by") or event.kind.endswith("Taken"):
-            taken_at = (episode.taken_at or event.at) if data.get("by") else None
-            episode = replace(episode, taken_by=data.get("by", ""), taken_at=taken_at, note=data.get("note", ""))
-        if event.kind.endswith("Solved"):
-            episode = replace(episode, resolved_at=event.at, outcome=RESOLVED)
-        episodes[id] = episode
-    return sorted(episodes.values(), key=lambda episode: -episode.since_at)
-
-
 def rank(episodes: Iterable[Episode], now: float) -> list[AlertFrequency]:
-    """The most frequent alerts among episodes that are ordered newest first."""
+    """The most frequent alerts among episodes that are ordered newest first. The duration breaks ties."""
     frequencies = dict[str, AlertFrequency]()
     for item in episodes:
         if (frequency := frequencies.get(item.about)) is None:
@@ -110,9 +80,4 @@ def rank(episodes: Iterable[Episode], now: float) -> list[AlertFrequency]:
             frequencies[item.about] = frequency
         frequency.count += 1
         frequency.total_s += max(0.0, (item.resolved_at or now) - item.since_at)
-    return most_frequent(frequencies.values())
-
-
-def most_frequent(frequencies: Iterable[AlertFrequency]) -> list[AlertFrequency]:
-    """The top of the ranking. The duration breaks ties."""
-    return sorted(frequencies, key=lambda item: (-item.count, -item.total_s))[:RANKED_MAX]
+    return sorted(frequencies.values(), key=lambda item: (-item.count, -item.total_s))[:RANKED_MAX]

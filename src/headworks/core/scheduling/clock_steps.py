@@ -26,7 +26,7 @@ EPSILON_S = 1e-3
 
 
 def history_or_assumed(history: RunHistory | None, cursor: float) -> RunHistory:
-    """The stored history, or an assumed one for earlier versions, which stored only the cursor."""
+    """The history of a trigger. Without one, the times before its cursor are assumed to have run."""
     return history if history is not None else RunHistory(((cursor - ASSUMED_S, cursor),))
 
 

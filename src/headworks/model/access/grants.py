@@ -28,7 +28,7 @@ class AccessGrant(Struct, frozen=True):
     app: str = ""
     since_at: float = 0.0
     until_at: float = NO_EXPIRY
-    server: str = ""  # for a grant of `hw console`: the only server that accepts it
+    server: str = ""  # for a grant of `hw console`: the `console_scope` of the only server that accepts it
 
 
 class Credential(Struct, frozen=True):
@@ -69,6 +69,11 @@ class AccessState(AccessRecords, frozen=True):
     suspended: frozenset[str] = frozenset()  # restored grants, which may have been revoked after the backup
     secret_apps: dict[str, str] = {}  # by secret: the app whose deployer set it
 
+    @property
+    def console_scope(self) -> str:
+        """The `server` of the grants of `hw console`. See `migrations/console_credentials.py` for the prefix."""
+        return f"console:{self.server}"
+
     def lookup(self, id: str, now: float) -> tuple[AccessGrant, Credential] | None:
         """Return a credential with its grant, if this server accepts it."""
         credential = self.credentials.get(id)
@@ -84,7 +89,8 @@ class AccessState(AccessRecords, frozen=True):
 
     def revoking(self, records: Iterable[AccessGrant | Credential], now: float) -> AccessState:
         """Revoke grants and credentials."""
-        revocations = {record.id: Revocation(record.server != self.server, now, record.until_at) for record in records}
+        local = self.server, self.console_scope
+        revocations = {record.id: Revocation(record.server not in local, now, record.until_at) for record in records}
         return replace(self, revocations=self.revocations | revocations).pruned(now)
 
     def offer(self) -> AccessRecords:

@@ -49,7 +49,7 @@ class Pace(NamedTuple):
 class CounterState(NamedTuple):
     """All increases up to `accepted` have been returned. `newest` is the last reading that was not late.
 
-    Older versions reject a stored state with more fields.
+    Add no field: it is stored as an array, whose length the previous release checks after a fallback.
     """
 
     accepted: Reading

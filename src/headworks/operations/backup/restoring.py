@@ -149,7 +149,7 @@ def _write_restore_id(home: Path) -> None:
 
 
 def _report(file: Path, home: Path) -> Report | None:
-    """The report of the backup; older versions wrote none."""
+    """The report of the backup, if it has one."""
     try:
         return msgspec.convert(json.loads((home / REPORT).read_bytes()), Report)
     except FileNotFoundError:

@@ -14,7 +14,6 @@ FROM_BACKUP = "restore the file from a backup"
 # Files that are never empty and that Headworks cannot repair by itself, with the fix for each pattern.
 HOME_FILES = {
     Layout.APPLIED_FILES: "hw apply DIRECTORY",
-    Layout.CONSOLE_ACCESS: "all console tokens are lost: delete the file, and create new ones with `hw access add`",
     f"{Layout.TOPIC_SCHEMAS}/*/*.json": f"{FROM_BACKUP}, or delete it; the version in use is repaired at startup",
     f"{Layout.NODE_FOLDER}/*.pem": f"{FROM_BACKUP}, or join the node again",
     f"{Layout.PLATFORM_VERSIONS}/{launcher.FILE}": "hw up, then hw self-update FILE",

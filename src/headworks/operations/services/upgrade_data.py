@@ -30,7 +30,7 @@ Method = Literal["restart", "dump", "copy"]
 
 
 class UpgradeRecord(Record):
-    """The content of `runtime/service-upgrades/NAME.json`, which version 0.2.0 also reads and writes."""
+    """The content of `runtime/service-upgrades/NAME.json`."""
 
     service: str
     old: Pin

@@ -213,7 +213,7 @@ class AlertRule:
         self.timers = msgspec.msgpack.decode(stored, type=Timers) if stored else Timers(KeySubject())
         self.timers.keyed_topic = self._keyed_topic
         self._saved_at = self.timers.now
-        self.timers.has_matched |= self.has_subjects()  # version 0.3.0 did not store it
+        self.timers.has_matched |= self.has_subjects()
         self._times = KeyTimes(self.store)
         self._held = HeldFields(self._spec, self._sql, self.store, self.timers)
         self._split = SplitFields(self._spec, self.timers)

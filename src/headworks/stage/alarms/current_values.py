@@ -15,7 +15,6 @@ from weakref import WeakValueDictionary
 
 import msgspec
 
-from headworks.errors import NotFound
 from headworks.foundation.sizes import first_few
 from headworks.model.signals.current_values import PATH, KnownDevice, RuleStart
 from headworks.records.event_order import RETAINED
@@ -98,10 +97,7 @@ def fetch_rule_start(*, with_devices: bool = True) -> RuleStart:
     if not endpoint.path:
         return RuleStart()
     path, timeout_s = (PATH, TIMEOUT_S) if with_devices else (f"{PATH}?devices=0", BRIEF_TIMEOUT_S)
-    try:
-        return msgspec.msgpack.decode(call_once(endpoint, "GET", path, b"", timeout_s), type=RuleStart)
-    except NotFound:  # an older version
-        return RuleStart()
+    return msgspec.msgpack.decode(call_once(endpoint, "GET", path, b"", timeout_s), type=RuleStart)
 
 
 def current_values(start: RuleStart, tail: TopicTail, client: KafkaClient, topic: str) -> CurrentValues:

@@ -1,4 +1,6 @@
-"""The stored state of a rule. Fields are only appended, so that older versions can read it.
+"""The stored state of a rule. Each entry is a MessagePack array in a topic, which no migration can rewrite.
+
+The position of each field is therefore fixed: append new fields, with a default for the entries that lack them.
 
 Read next: `alert_rule.py`; docs/contributors/formats/stage-state.md.
 """
@@ -14,7 +16,7 @@ UNTIMED = -1  # instead of a timestamp that cannot be compared with later ones; 
 
 
 class Subject(msgspec.Struct, array_like=True, gc=False):
-    """The state of a key. Times are on the rule's clock, unless noted."""
+    """The first fields of every entry except `Timers`. Only `KeySubject` uses them; in the others they are padding."""
 
     seen_at: float = 0.0  # for silence, on the scale of `Timers.heard_s`
     since_at: float | None = None  # `when` has held since then …
@@ -25,7 +27,7 @@ class Subject(msgspec.Struct, array_like=True, gc=False):
 
 
 class KeySubject(Subject, array_like=True, gc=False):
-    """Versions up to 0.4.0 read this entry as a `Subject`."""
+    """The state of a key. Times are on the rule's clock, unless noted."""
 
     late: LateRun | None = None
     since_arrival_ms: int | None = None  # of the record that has `since_ms`
@@ -38,10 +40,16 @@ class KeySubject(Subject, array_like=True, gc=False):
 
 
 class NewestTimes(Subject, array_like=True, gc=False):
-    """The newest timestamp of each key, healthy ones included. Version 0.3.0 reads this entry as an idle subject."""
+    """The newest timestamp of each key, healthy ones included."""
 
     by_key: dict[bytes, int] = {}
     intervals: list[KeyInterval | None] = []  # in the order of `by_key`; empty if no key has one
+
+
+class Unreported(Subject, array_like=True, gc=False):
+    """A violation that the system process has not stored yet."""
+
+    violation: Violation | None = None
 
 
 class Timers(msgspec.Struct, array_like=True):

@@ -20,7 +20,7 @@ from headworks.records.event_order import order_ms
 from headworks.signals.labels import label_candidates
 from headworks.stage.alarms.alarm_text import alarm_text, record_key_of, stored_name
 from headworks.stage.alarms.measurements import Measurement, Measurements
-from headworks.stage.alarms.subjects import UNTIMED, KeySubject, Subject
+from headworks.stage.alarms.subjects import UNTIMED, KeySubject, Unreported
 from headworks.stage.alarms.verdicts import Verdict
 from headworks.stage.signals.device_time import arrival_ms_of
 from headworks.stage.transforms.state_store import StateStore
@@ -33,12 +33,6 @@ LATE_S = 10.0  # a violation that had ended this long before the rule fired is r
 UNKNOWN_DURATION = " (duration unknown, because the messages were queued during an outage)"
 UNCONFIRMED = " (unconfirmed value, which may be outdated)"
 FROM_HISTORY = " (earlier value, received after an outage)"
-
-
-class _Unreported(Subject, array_like=True, gc=False):
-    """Versions up to 0.4.0 read this entry as a subject that is never overdue."""
-
-    violation: Violation | None = None
 
 
 def event_time(record: Record) -> float:
@@ -156,14 +150,14 @@ class UnreportedViolations:
         if len(self._keys) >= UNREPORTED_MAX and key not in self._keys:
             return False
         self._keys.add(key)
-        self._store.put(key, msgspec.msgpack.encode(_Unreported(inf, violation=violation)))
+        self._store.put(key, msgspec.msgpack.encode(Unreported(violation=violation)))
         return True
 
     def oldest(self) -> list[Violation]:
         """The content of the next report."""
         self._keys.intersection_update(self._store.entries if self._keys else ())  # after a failed commit
         entries = (self._store.entries[key] for key in heapq.nsmallest(VIOLATIONS_MAX, self._keys))
-        return list(filter(None, (msgspec.msgpack.decode(entry, type=_Unreported).violation for entry in entries)))
+        return list(filter(None, (msgspec.msgpack.decode(entry, type=Unreported).violation for entry in entries)))
 
     def remove(self, violations: Iterable[Violation]) -> None:
         """The system process has stored them durably."""

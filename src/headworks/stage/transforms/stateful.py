@@ -152,7 +152,7 @@ class KeyState(msgspec.Struct, array_like=True, gc=False):
     previous: Record | None
     last_output: Record | None
     counters: dict[str, CounterState] | None = None
-    before_resets: dict[str, Reading] | None = None  # by counter; older versions ignore further fields here
+    before_resets: dict[str, Reading] | None = None  # by counter
 
 
 _decode, _encode = msgspec.msgpack.Decoder(KeyState).decode, msgspec.msgpack.Encoder().encode

@@ -18,6 +18,7 @@ from headworks.foundation import files
 from headworks.foundation.redact import digest_of
 from headworks.home import Layout
 from headworks.host.grant_files import read_grants, write_grants
+from headworks.migrations.console_credentials import import_console_credentials
 from headworks.model.access.grants import NO_EXPIRY, SHORT_ID_CHARS, AccessGrant, AccessState, Credential, is_current
 from headworks.model.limits import CONSOLE_SESSION_S, NAME
 from headworks.model.releases.releases import OF_FILES, OF_PLATFORM
@@ -52,11 +53,15 @@ class GrantRegistry:
 
     def _load(self) -> AccessState:
         try:
-            return read_grants(self.home, self.now())
+            return self._read()
         except msgspec.DecodeError:
             (self.home / Layout.ACCESS).replace(self.damaged_file)
             files.sync(self.damaged_file.parent)
-            return read_grants(self.home, self.now())
+            return self._read()
+
+    def _read(self) -> AccessState:
+        import_console_credentials(self.home, self.now())  # the platform may be stopped, or its import may have failed
+        return read_grants(self.home, self.now())
 
     def save(self, state: AccessState) -> None:
         """Replace the records. Raises Unavailable."""
@@ -142,15 +147,18 @@ class GrantRegistry:
     def console_token(self, name: str, role: str) -> str:
         """Create a grant for this server, with a token that does not expire."""
         self._check_name(name, "token", [grant for grant, _ in self.accepted("token") if grant.server])
-        grant = AccessGrant(secrets.token_hex(16), name, role, "", self.now(), NO_EXPIRY, self.state.server)
+        grant = self._console_grant(name, role)
         secret = secrets.token_urlsafe(32)
-        token = Credential(digest_of(secret), grant.id, "token", grant.since_at, server=grant.server)
+        token = Credential(digest_of(secret), grant.id, "token", grant.since_at, server=self.state.server)
         self.save(self.state.adding(grant, token))
         return secret
 
     def console_link(self, name: str, role: str) -> str:
         """Create a grant for one session on this server, with its login link."""
-        return self.link(AccessGrant(secrets.token_hex(16), name, role, "", self.now(), NO_EXPIRY, self.state.server))
+        return self.link(self._console_grant(name, role))
+
+    def _console_grant(self, name: str, role: str) -> AccessGrant:
+        return AccessGrant(secrets.token_hex(16), name, role, since_at=self.now(), server=self.state.console_scope)
 
     def _check_name(self, name: str, noun: str, existing: Sequence[AccessGrant]) -> None:
         if not NAME.fullmatch(name):

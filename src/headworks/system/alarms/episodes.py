@@ -8,7 +8,6 @@ from collections.abc import Callable
 from copy import deepcopy
 from pathlib import Path
 
-from headworks.core.alarms.episode_history import EPISODE_EVENTS, episodes_of
 from headworks.core.alarms.episode_log import EpisodeLog
 from headworks.core.alarms.episode_recording import EpisodeRecording
 from headworks.errors import Error, Unavailable
@@ -17,7 +16,6 @@ from headworks.home import Layout
 from headworks.model.health.conditions import Condition
 from headworks.system.alarms.episode_journal import EpisodeJournal
 from headworks.system.context import SystemContext
-from headworks.system.journals.event_history import LOOK_BACK_MAX
 from headworks.system.loop.tasks import repeat
 
 CONDITION = "history:episodes"
@@ -43,7 +41,8 @@ class Episodes:
     async def run(self) -> None:
         """Run until cancelled."""
         try:
-            await self._load()
+            self.recording.log = await asyncio.to_thread(self._journal.load)
+            self._is_complete = True
         except (Error, OSError) as error:
             fix = "check the directory and its permissions, and run `hw debug system restart`"
             self._report("read", [Condition(CONDITION, f"cannot read the history of alerts: {error}", fix)])
@@ -52,16 +51,6 @@ class Episodes:
             await repeat(self._turn, self._wake)
         finally:
             self._journal.close()
-
-    async def _load(self) -> None:
-        self.recording.log = await asyncio.to_thread(self._journal.load)
-        self._is_complete = True
-        if not self.log.marks.revision:
-            history, identity = self._context.history, self._context.nodes.identity
-            entries = await history.latest(LOOK_BACK_MAX, lambda event: event.kind in EPISODE_EVENTS, ["Alert"])
-            events = [entry.note for entry in entries]
-            for episode in reversed(await asyncio.to_thread(episodes_of, events, identity.name if identity else "")):
-                self.log.put(episode, self._context.clock.now().wall)
 
     def changed(self) -> None:
         """Save the changes of the log soon."""

@@ -16,9 +16,10 @@ from pathlib import Path
 
 from headworks.foundation import files
 from headworks.home import Layout, watched_path
-from headworks.host.folder_scanner import FolderScanner, old_mark
+from headworks.host.folder_scanner import FolderScanner
 from headworks.host.number_set import NumberSet
 from headworks.host.process_log import log
+from headworks.migrations.file_marks import stored_forms
 from headworks.model.escaping import escape, unescape
 from headworks.model.events import DataArrived, HistoryEvent
 from headworks.model.scheduling.trigger_input import (
@@ -58,24 +59,20 @@ class FolderWatch:
         self._follow(known)
 
         def seen(number: int) -> bool:
-            if mark(number) in known.places or number in self._marks:
-                return True
-            old = old_mark(number)
-            return mark(old) in known.places or old in self._marks
+            return any(mark(form) in known.places or form in self._marks for form in stored_forms(number))
 
         complete = self._scanner.scan(now.steady, seen, self._free_slots(known))
         if complete is None:
             return DataArrived(self._unit, self._trigger) if watched is None else None
-        gone = tuple(
-            mark(item.number)
-            for item in known.pending
-            if not self._scanner.is_unchanged(unescape(item.place), item.number)
-        )
+        gone = tuple(mark(item.number) for item in known.pending if not self._is_unchanged(item))
         new_items = [InputItem(escape(item.path), item.mark, min(item.at, now.wall)) for item in complete]
         spilled = self._spill(known)
         if not new_items and not gone and spilled is None and known.last_at:
             return None
         return DataArrived(self._unit, self._trigger, self._fitting(known, new_items), gone=gone, put_away=spilled)
+
+    def _is_unchanged(self, item: InputItem) -> bool:
+        return self._scanner.is_unchanged(unescape(item.place), lambda number: item.number in stored_forms(number))
 
     def _free_slots(self, known: WatchedInput) -> int:
         """Return how many more files may be queued. Refills are large, because each rewrites the whole list."""
@@ -125,7 +122,8 @@ class FolderWatch:
             moved = tuple(file_mark for file_mark in known.places if file_mark not in waiting)
             marks = NumberSet([*self._marks, *(int(file_mark, 16) for file_mark in moved)])
             if len(marks) > 2 * self._scanner.count + DELETED_MARKS_MAX and (present := self._scanner.marks()):
-                marks = NumberSet(number for number in marks if number in present)
+                needed = {form for number in present for form in stored_forms(number)}
+                marks = NumberSet(number for number in marks if number in needed)
             name = f"{self._unit.replace('/', '.')}-{secrets.token_hex(6)}"
             try:
                 marks.write(marks_directory(self._home) / name)

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from headworks.core.alarms import alert_exchange, notifications
 from headworks.core.alarms.alerts import ALERTS_MAX, GROUPED_MAX, Findings, Memory, judge, reopened
 from headworks.core.alarms.consequences import consequences
-from headworks.core.alarms.episode_history import episodes_of, rank
+from headworks.core.alarms.episode_history import rank
 from headworks.core.alarms.notification_routes import (
     CONFIRMATION_S,
     destination_name,
@@ -21,6 +21,7 @@ from headworks.core.alarms.notification_routes import (
 from headworks.core.alarms.refused_notices import Refusals
 from headworks.core.alarms.standby_alerts import TAKEOVER_S, StandbyAlerts
 from headworks.core.turn import step
+from headworks.migrations.alert_history import episodes_of
 from headworks.model import codec
 from headworks.model.alarms.alerts import Alert, AlertAcknowledged, AlertsSeen, Problem
 from headworks.model.alarms.controls import AlertControlsChanged, Retirement, Silence, SilenceIndex, silences_in
@@ -131,7 +132,7 @@ def test_silenced_episodes_send_nothing_but_are_in_the_history():
     node.check(900, HOT)
     assert node.check(1000, HOT) == node.notices() == ["AlertRaised"]
     node.fold(AlertAcknowledged(HOT.about, "ann", "valve"))
-    episodes = episodes_of(event for event in node.events if "Alert" in event.kind)
+    episodes = episodes_of(event for event in node.events if "Alert" in event.kind)[::-1]
     assert [(item.resolved_at, item.note, item.silenced) for item in episodes] == [
         (None, "valve", True),
         (START + 600, "", True),

@@ -14,7 +14,6 @@ from headworks.model.alarms.rules import KeysToRetire, RuleSpec
 from headworks.records.sql.predicates import Predicate
 from headworks.stage.alarms import alarm_reports, violations
 from headworks.stage.alarms.alert_rule import AlertRule
-from headworks.stage.alarms.subjects import Subject
 from headworks.streams.log.record_batch import Record
 from support.config import loaded_from
 
@@ -153,10 +152,6 @@ def test_a_changed_rule_ends_its_violations_and_keeps_the_unreported_ones():
     rule.send({"c": 99}, {"c": 1}, {"c": 99})
     rule.restart(when="c > 90", by="line")
     assert [item.outcome for item in rule.violations()] == ["recovered", "rule changed"]
-    entries = [value for key, value in rule.rule.store.entries.items() if key.startswith(violations.UNREPORTED_PREFIX)]
-    assert [msgspec.msgpack.decode(entry, type=Subject) for entry in entries] == [Subject(float("inf"))] * 2, (
-        "for 0.4.0"
-    )
 
 
 def test_violations_wait_until_they_are_durable_and_are_limited(monkeypatch):

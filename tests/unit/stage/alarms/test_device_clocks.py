@@ -4,7 +4,6 @@ import json
 import time
 from datetime import UTC
 
-import msgspec
 import pytest
 
 from headworks.model.alarms.rules import RuleSpec
@@ -13,7 +12,6 @@ from headworks.records.event_order import IMPORTED_HEADER, ORDER_HEADER
 from headworks.stage.alarms.alert_rule import AlertRule
 from headworks.stage.alarms.key_intervals import IRREGULAR_S_MAX
 from headworks.stage.alarms.late_runs import CHANGES_MAX, GRACE_S
-from headworks.stage.alarms.subjects import Subject
 from headworks.stage.assemble import transform_of
 from headworks.stage.signals.device_time import KeyOrder
 from headworks.stage.transforms.fields import Interpreted
@@ -288,12 +286,11 @@ def test_a_single_redriven_or_replayed_record_does_not_fire(monkeypatch, is_redr
     assert pump.states == []
 
 
-def test_held_verdicts_are_bounded_and_earlier_versions_can_read_them(device):
+def test_held_verdicts_are_bounded(device):
     pump = device()
     pump.send(20)
     for number in range(101):
         pump.send(20 if number % 2 else 95, -600)
-    assert msgspec.msgpack.decode(pump.rule.store.entries[b":pump"], type=Subject) == Subject()
     pump.wait(GRACE)
     assert len(pump.states) <= CHANGES_MAX and pump.states[-1] == "firing"
 

@@ -1,6 +1,5 @@
-"""The lifetime of grants: expiry, revocation, replication, restores and rollbacks."""
+"""The lifetime of grants: expiry, revocation, replication and restores."""
 
-import json
 import shutil
 from pathlib import Path
 
@@ -156,26 +155,6 @@ def test_restored_grants_are_suspended_until_they_are_confirmed(tmp_path: Path) 
     assert valid(restored, *secrets) == [True, False, False, False, True]
     restored.resume()
     assert valid(restored, *secrets) == [True, False, True, False, True]
-
-
-def test_a_rollback_neither_widens_nor_revives_credentials(tmp_path: Path) -> None:
-    registry, old_file = GrantRegistry(tmp_path), tmp_path / Layout.CONSOLE_ACCESS
-    _, narrow = registry.add("ann", "operator", app="shop", token=True)
-    registry.console_token("gone", "operator")
-    wall = registry.console_token("wall", "viewer")
-    session = registry.log_in(wall)
-    registry.revoke(registry.matching("gone"))
-    entries = [(entry["digest"], entry["role"], entry["token"]) for entry in json.loads(old_file.read_text())]
-    assert entries == [(digest_of(wall), "viewer", ""), (digest_of(session), "viewer", "wall")]
-
-    replacement = {"digest": digest_of("t"), "kind": "token", "name": "wall", "role": "operator"}
-    its_session = replacement | {"digest": digest_of("s"), "kind": "session", "token": "wall"}
-    old_file.write_text(json.dumps([replacement, its_session]))
-    updated = GrantRegistry(tmp_path)
-    assert valid(updated, narrow, wall, session, "t", "s") == [True, False, False, True, True]
-    assert [(grant.name, grant.role) for grant in updated.grants()] == [("ann", "operator"), ("wall", "operator")]
-    updated.revoke(updated.matching(digest_of("t")[:12]))
-    assert json.loads(old_file.read_text()) == []
 
 
 def test_a_corrupt_file_is_set_aside_and_grants_nothing(tmp_path: Path) -> None:

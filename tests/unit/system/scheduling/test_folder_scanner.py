@@ -88,7 +88,7 @@ def test_a_file_that_is_written_again_before_its_run_is_new(tmp_path: Path) -> N
     (arrival,) = large.look(0.5)
     large.seen.add(arrival.mark)
     (tmp_path / "new").write_text("another")
-    assert not large.folder.is_unchanged("new", arrival.mark)
+    assert not large.folder.is_unchanged("new", lambda mark: mark == arrival.mark)
     assert large.names(1.0) == ["new"]
 
 

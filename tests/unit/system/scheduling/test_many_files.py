@@ -10,7 +10,7 @@ import pytest
 
 from headworks.core.scheduling import data_triggers
 from headworks.host import folder_scanner
-from headworks.model.scheduling.trigger_input import MovedMarks, WatchedInput
+from headworks.model.scheduling.trigger_input import InputItem, MovedMarks, WatchedInput
 from headworks.model.scheduling.triggers import File
 from headworks.model.state import Now
 from headworks.system.scheduling import new_files
@@ -108,7 +108,10 @@ def test_marks_of_moved_files_expire(tmp_path: Path, monkeypatch: pytest.MonkeyP
     assert 0 < kept < 4000
 
 
-def test_files_processed_by_an_older_version_do_not_trigger_again(tmp_path: Path) -> None:
+def test_files_processed_by_an_older_version_do_not_trigger_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(new_files, "DELETED_MARKS_MAX", -10_000)  # every spill drops the marks of deleted files
     inbox = tmp_path / "in"
     fill(inbox, range(1500))
     places = {}
@@ -121,6 +124,16 @@ def test_files_processed_by_an_older_version_do_not_trigger_again(tmp_path: Path
     (inbox / "new.csv").touch()
     assert reader.look() + reader.look() == ["new.csv"]
     assert Reader(tmp_path / "home", inbox, reader.watched).all() == []
+
+
+def test_a_pending_file_of_an_older_version_is_kept_until_it_changes(tmp_path: Path) -> None:
+    (name,) = fill(tmp_path / "in", range(1))
+    number = folder_scanner.mark_of(name, os.stat(tmp_path / "in" / name)) % 2**40
+    watched = WatchedInput({f"{number:x}": 0}, (InputItem(name, number, 1.0),), last_at=1.0)
+    watch = Reader(tmp_path / "home", tmp_path / "in").watch
+    assert watch.poll(watched, Now(2.0, 2e9)) is None
+    (tmp_path / "in" / name).write_text("changed")
+    assert watch.poll(watched, Now(3.0, 2e9)).gone == (f"{number:x}",)
 
 
 def test_long_file_names_reduce_the_pending_batch_size(tmp_path: Path) -> None:

@@ -7,29 +7,25 @@ from math import inf
 
 import msgspec
 
-from headworks.core.alarms.episode_history import AlertEpisode, AlertFrequency, episode_shape, most_frequent, rank
+from headworks.core.alarms.episode_history import AlertEpisode, AlertFrequency, episode_shape, rank
 from headworks.core.alarms.episode_log import EPISODES_MAX
 from headworks.core.alarms.episode_table import COLUMNS, Cell, row_of
 from headworks.errors import Refused
 from headworks.foundation.redact import Redactor
 from headworks.model.alarms.controls import PATTERN_CHARS_MAX, matches_alert
 from headworks.model.alarms.episodes import Episode
-from headworks.model.cluster.merged_response import Unreachable, with_node_suffix
+from headworks.model.cluster.merged_response import Unreachable
 from headworks.model.label_selectors import fits_labels, read_label
-from headworks.names import on_node
 from headworks.system.alarms.redaction import visible_episode
-from headworks.system.api.alarms.alerts import redacted, unreachable_nodes
+from headworks.system.api.alarms.alerts import unreachable_nodes
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
-from headworks.system.api.forwarding.other_nodes import query_nodes
 from headworks.system.api.redacted import redactor_for
-from headworks.system.api.request_body import calling_node, number
-from headworks.system.cluster.exchange_loop import is_rejection
+from headworks.system.api.request_body import number
 
 PATH = "/v1/alerts/history"
 PERIOD_S = 7 * 86400.0
 LIMIT = 100
-OLDER_NODE_LIMIT = 10_000
 SELECTORS_MAX = 20
 FILTERS = ("pattern", "label", "severity", "redacted")
 NUMBERS = ("since", "until", "limit", "offset")
@@ -56,7 +52,7 @@ class AlertTable(msgspec.Struct):
     schema: str = "hw.alerts.table/1"
 
 
-@endpoint("GET", PATH, role="viewer", query=FILTERS, numbers=NUMBERS, nodes=True)
+@endpoint("GET", PATH, role="viewer", query=FILTERS, numbers=NUMBERS)
 async def alert_history(context: ApiContext, http: Http) -> AlertHistory:
     """List the episodes of all nodes, and rank the most frequent alerts."""
     return await _history(context, http, LIMIT)
@@ -86,35 +82,24 @@ async def _history(context: ApiContext, http: Http, default_limit: int) -> Alert
     redactor = await redactor_for(context, http)
     is_selected = _filter(http, redactor, context.alerts.replication.node)
     log = await context.alerts.current_episodes()
-    is_for_node = calling_node(http) is not None
-    errors = await context.alerts.episode_replication.synchronize([] if is_for_node else context.nodes.peers.managed)
-    known = [item for item in log.episodes.values() if not (is_for_node and (item.node or item.is_shared))]
-    older = [node for node, error in errors.items() if is_rejection(error)]
+    errors = await context.alerts.episode_replication.synchronize(context.nodes.peers.managed)
+    known = list(log.episodes.values())
     now = context.clock.now().wall
 
     def select() -> AlertHistory:
         visible = (visible_episode(item, redactor) for item in known if item.overlaps(since, until))
         selected = sorted(filter(is_selected, visible), key=lambda item: (-item.since_at, -item.serial))
-        is_pruned = since < log.marks.pruned_at
-        return AlertHistory(list(map(episode_shape, selected[:end])), rank(selected, now), len(selected), is_pruned)
+        episodes = list(map(episode_shape, selected[offset:end]))
+        return AlertHistory(episodes, rank(selected, now), len(selected), more=since < log.marks.pruned_at)
 
     history = await asyncio.to_thread(select)
-    if older and {"until", "label", "severity"}.isdisjoint(http.query_params):
-        query = [("since", since), ("limit", min(end, OLDER_NODE_LIMIT)), ("pattern", _pattern(http))]
-        for node, part in (await query_nodes(context, PATH, dict.fromkeys(older, query), AlertHistory)).found.items():
-            _add_older_node(history, part, node)
-            del errors[node]
-    history.episodes = history.episodes[offset:end]
     history.unreachable = unreachable_nodes(context, errors)
-    return await redacted(context, history) if is_for_node else history
-
-
-def _pattern(http: Http) -> str:
-    return http.query_params.get("pattern", "")[:PATTERN_CHARS_MAX]
+    return history
 
 
 def _filter(http: Http, redactor: Redactor | None, node: str) -> Callable[[Episode], bool]:
-    pattern, selectors = _pattern(http), http.query_params.getlist("label")
+    pattern = http.query_params.get("pattern", "")[:PATTERN_CHARS_MAX]
+    selectors = http.query_params.getlist("label")
     severity = http.query_params.get("severity", "")
     if len(selectors) > SELECTORS_MAX:
         raise Refused(f"cannot select by more than {SELECTORS_MAX} labels")
@@ -130,15 +115,3 @@ def _filter(http: Http, redactor: Redactor | None, node: str) -> Callable[[Episo
         return fits_labels(selectors, {name: redactor.known(value) if redactor else value for name, value in labels})
 
     return lambda item: severity in ("", item.severity) and matches(item.about) and fits(tuple(item.labels.items()))
-
-
-def _add_older_node(history: AlertHistory, part: AlertHistory, node: str) -> None:
-    """A node with version 0.4.0 shares no episodes, but responds with its own history."""
-    for item in (*part.episodes, *part.ranking):
-        item.about = on_node(item.about, node)
-        item.text = with_node_suffix(item.text, node, "")
-        item.node = node
-    history.episodes = sorted((*history.episodes, *part.episodes), key=lambda item: -item.since_at)
-    history.ranking = most_frequent((*history.ranking, *part.ranking))
-    history.total += part.total
-    history.more |= part.more

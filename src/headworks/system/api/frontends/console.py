@@ -174,7 +174,7 @@ async def log_in(context: ApiContext, http: Http) -> GivenAccess:
 async def session(context: ApiContext, http: Http) -> Access:
     """Look up the owner of a session or token by the SHA-256 `digest` of its secret."""
     match = context.access.registry.lookup(http.path_params["digest"])
-    # The console of 0.3.0 uses this endpoint, and would ignore a grant's app.
+    # The response has no field for an app, so it would overstate a grant that is limited to one.
     if match is None or match[1].kind not in ("token", "session") or match[0].app:
         raise NotFound("cannot find this session", code="no_such_session")
     return _shape(*match)

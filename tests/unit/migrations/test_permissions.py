@@ -1,9 +1,9 @@
-"""Homes of older versions were open to the group of the platform's user."""
+"""The homes of the 0.1.0 preview were open to other users."""
 
 import os
 from pathlib import Path
 
-from headworks.host.permissions import close_to_others
+from headworks.migrations.permissions import close_to_others
 
 OPEN = ("data/t-0", "metadata", "runtime/store/changes", "runtime/boot/requests", "runtime/units/main/web/0/log")
 

@@ -1,7 +1,6 @@
-"""Makes the data directories of a home private to its user, excluding the group too.
+"""Makes the data directories private to the home's user. The 0.1.0 preview left them open to the group and to others.
 
-The home itself stays traversable, because units with a `user:` need their sockets. New directories are created private.
-Older versions granted group access, which the system process revokes at startup (`system/assemble.py`).
+The home itself stays traversable, because units with a `user:` need their sockets.
 """
 
 import os
