@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from headworks.core.alarms.episode_recording import episode_id
 from headworks.errors import Unavailable
+from headworks.foundation import files
 from headworks.home import Layout
 from headworks.migrations import alert_history
 from headworks.migrations.alert_history import episodes_of
@@ -110,6 +111,24 @@ def test_a_home_without_alerts_is_searched_only_once(tmp_path: Path, events: lis
     migrate_files(tmp_path)
     assert stored(tmp_path) == []
     assert (tmp_path / Layout.EPISODES).stat().st_mode & 0o777 == 0o700
+
+
+def test_the_journal_is_synced_before_and_after_its_rename(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    write_events(tmp_path, EVENTS)
+    is_renamed = []
+    for owner in (Journal, files):
+        monkeypatch.setattr(owner, "sync", lambda _: is_renamed.append((tmp_path / Layout.EPISODES).exists()))
+    migrate_files(tmp_path)
+    assert (is_renamed[0], is_renamed[-1]) == (False, True)
+
+
+def test_a_home_without_alerts_starts_on_a_full_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(*_: object, **__: object) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(Path, "mkdir", fail)
+    migrate_files(tmp_path)
+    assert not (tmp_path / Layout.EPISODES).exists()
 
 
 def test_a_link_to_a_missing_journal_does_not_prevent_the_start(tmp_path: Path) -> None:

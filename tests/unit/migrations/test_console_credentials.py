@@ -126,17 +126,29 @@ def test_an_interrupted_import_is_repeated_before_any_grant_changes(
 
     write_grants_of_060(tmp_path)
     write_old_file(tmp_path, entry("wall"), entry("new"))
-    expected = grants_after_import(tmp_path, NOW)
+    expected = grants_after_import(tmp_path, NOW).credentials
     registry = GrantRegistry(tmp_path, lambda: NOW)
     with monkeypatch.context() as patch:
         patch.setattr(files, step, fail)
+        migrate_files(tmp_path)  # the units start nevertheless
         with pytest.raises(Unavailable):
             registry.matching("wall")
         assert (tmp_path / FILE).exists()
-    assert registry.state == expected == grants_after_import(tmp_path, NOW)
+    assert registry.state.credentials == expected == grants_after_import(tmp_path, NOW).credentials
     registry.revoke(registry.matching("wall"))
     migrate_files(tmp_path)
     assert accepted(tmp_path, "wall", "door", "new") == ["new"]
+
+
+def test_a_start_syncs_the_grants_before_it_deletes_the_old_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write_old_file(tmp_path, entry("wall"))
+    syncs = []
+    monkeypatch.setattr(files, "sync", lambda path: syncs.append((path.name, (tmp_path / FILE).exists())))
+    migrate_files(tmp_path)
+    assert syncs == [("system", True), ("console", False)]
+    assert (tmp_path / Layout.SYSTEM_FOLDER).stat().st_mode & 0o777 == 0o700
 
 
 def test_the_old_file_is_imported_after_corrupt_grants_are_set_aside(tmp_path: Path) -> None:
