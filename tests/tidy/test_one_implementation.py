@@ -107,5 +107,6 @@ def test_journals_are_written_through_the_journal_writer() -> None:
         "system/unit_data/shared_data_files.py",  # callers wait for the result
         "system/journals/changes.py",  # callers wait for the result
         "system/alarms/episode_journal.py",  # callers wait for the result
+        "migrations/alert_history.py",  # runs before the loop
         "host/output/drain.py",  # the output files are its queue
     }, "use streams/log/journal_writer.py"

@@ -15,10 +15,11 @@ from msgspec.structs import replace
 
 from headworks.foundation import files
 from headworks.foundation.redact import digest_of
+from headworks.home import Layout
 from headworks.host.grant_files import read_grants, write_grants
 from headworks.model.access.grants import AccessGrant, AccessState, Credential
 
-FILE = "runtime/console/access.json"
+FILE = f"{Layout.CONSOLE_FOLDER}/access.json"
 
 
 class _Entry(msgspec.Struct, frozen=True):
