@@ -5,6 +5,7 @@ from pathlib import Path
 
 from headworks.migrations.permissions import close_to_others
 
+DAMAGED = "runtime/units/main/web/0/log.damaged.1"
 OPEN = ("data/t-0", "metadata", "runtime/store/changes", "runtime/boot/requests", "runtime/units/main/web/0/log")
 
 
@@ -15,13 +16,13 @@ def mode(path: Path) -> int:
 def test_an_older_home_is_restricted_once_and_stays_traversable(tmp_path: Path) -> None:
     old = os.umask(0o022)
     try:
-        for name in (*OPEN, "runtime/units/main/web/0/stdio", "runtime/channel"):
+        for name in (*OPEN, "runtime/units/main/web/0/stdio", DAMAGED, "runtime/channel"):
             (tmp_path / name).mkdir(parents=True)
     finally:
         os.umask(old)
     close_to_others(tmp_path)
     closed = ["data", "metadata", "runtime/store", "runtime/boot/requests"]
-    closed += ["runtime/units/main/web/0/log", "runtime/units/main/web/0/stdio"]
+    closed += ["runtime/units/main/web/0/log", "runtime/units/main/web/0/stdio", DAMAGED]
     assert {name: mode(tmp_path / name) for name in closed} == dict.fromkeys(closed, 0o700)
     assert mode(tmp_path / "runtime") == mode(tmp_path / "runtime/boot") == mode(tmp_path / "runtime/channel") == 0o755
     assert mode(tmp_path / "runtime/units") == 0o711, "units of other users pass here"
