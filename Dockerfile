@@ -21,7 +21,7 @@ RUN ln -s /opt/headworks/current/bin/hw /usr/local/bin/hw \
     && useradd --uid 10001 --user-group --home-dir /data headworks \
     && install -d -m 700 -o headworks -g headworks /data \
     && mkdir /etc/headworks \
-    && printf 'version: 2\nplatform: headworks\n' > /etc/headworks/platform.yaml
+    && printf 'platform: headworks\n' > /etc/headworks/platform.yaml
 
 USER 10001:10001
 ENV HEADWORKS_HOME=/data/home LANG=C.UTF-8

@@ -59,7 +59,6 @@ while True:
         line.sendall(b"HTTP/1.0 200 OK\\r\\n\\r\\n")
 """
 APP = """
-version: 1
 app: shop
 services:
   web:

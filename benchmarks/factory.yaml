@@ -1,5 +1,4 @@
 # The platform of factory.py, which writes the CSV files and sets the variables.
-version: 1
 platform: factory
 vars: {mqtt: "mqtt://127.0.0.1:1883", plc: "opc.tcp://127.0.0.1:4840", database: "postgresql://postgres@127.0.0.1/factory"}
 stages:

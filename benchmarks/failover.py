@@ -39,7 +39,6 @@ STORES = {"embedded": "embedded store", "postgresql": "PostgreSQL, leader failur
 UNITS = {"api": "service", "writer": "exclusive service"}
 PROGRAM = 'read now _ < /proc/uptime; echo "$HEADWORKS_HOME $now" >> "$1"; exec sleep 86400\n'
 APP = """
-version: 1
 app: shop
 services:
   api:

@@ -139,9 +139,7 @@ class Headworks(Peer):
 
     def write(self, workspace: Workspace) -> None:
         command = f"command: [{workspace.child}], ready: spawned, instances: {workspace.count}{self.more}"
-        (workspace.folder / "platform.yaml").write_text(
-            f"version: 1\nplatform: bench\nservices:\n  child: {{{command}}}\n"
-        )
+        (workspace.folder / "platform.yaml").write_text(f"platform: bench\nservices:\n  child: {{{command}}}\n")
 
     def up(self, workspace: Workspace) -> None:
         self.background(workspace, self.hw, "up", workspace.folder, "-d")

@@ -1,5 +1,4 @@
 # The plant of whole_platform.py: 200 MQTT sensors and one Modbus device, each at 1 Hz.
-version: 1
 platform: plant
 vars:
   mqtt: mqtt://127.0.0.1:1883

@@ -36,7 +36,7 @@ def platform(directory: Path, rules: int, **settings: object) -> Iterator[Path]:
     """The home of a platform whose rules `hot0`, `hot1`, … have the limits 90, 91, …"""
     env = {"PATH": os.environ["PATH"], "HOME": str(directory), "HEADWORKS_HOME": str(directory / "home")}
     declared = {f"hot{n}": {"topic": "readings", "when": f"celsius > {90 + n}"} for n in range(rules)}
-    config = {"version": 1, "platform": "rules", "topics": {"readings": {}}, "alerts": {"rules": declared}}
+    config = {"platform": "rules", "topics": {"readings": {}}, "alerts": {"rules": declared}}
     (site := directory / "site").mkdir()
     (site / "platform.yaml").write_text(json.dumps(config | settings))
     hw = Path(sys.executable).with_name("hw")

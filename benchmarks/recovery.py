@@ -4,7 +4,7 @@
 
 The data is 60% table, 20% topic and 20% objects, and an app writes orders to PostgreSQL, Redis, S3 and a topic. The
 repository is a local directory. CPU time covers `hw` with its children, and for a recovery also the servers until they
-are ready. The baseline is an archive that is restored from its dump, as in 0.2.0. `--history` first fills the
+are ready. The baseline is an archive that is restored from its dump. `--history` first fills the
 repository with as many backups as a month retains.
 """
 

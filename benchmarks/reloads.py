@@ -89,7 +89,7 @@ class OurWeb(Web):
     def write(self, workspace: Workspace) -> None:
         command = f"[{sys.executable}, -IS, {workspace.child}, {self.manner}, '3']"
         more = f"ready: spawned, instances: {workspace.count}, listen: {{web: 'tcp://127.0.0.1:{self.port}'}}"
-        text = f"version: 1\nplatform: bench\nservices:\n  web: {{command: {command}, {more}}}\n"
+        text = f"platform: bench\nservices:\n  web: {{command: {command}, {more}}}\n"
         (workspace.folder / "platform.yaml").write_text(text)
 
     def swap(self, workspace: Workspace) -> list[str | Path]:

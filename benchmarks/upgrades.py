@@ -68,7 +68,7 @@ if (release.startsWith("hang")) setInterval(() => {}, 1e6)
 else server.listen(port, "127.0.0.1")
 process.on("SIGINT", () => server.listening ? server.close(() => process.exit(0)) : process.exit(0))
 """
-APP = """version: 1
+APP = """\
 app: shop
 services:
   web:
@@ -108,7 +108,7 @@ class OurUpgrades(OurWeb):
     program = SERVER
 
     def write(self, workspace: Workspace) -> None:
-        (workspace.folder / "platform.yaml").write_text("version: 1\nplatform: bench\n")
+        (workspace.folder / "platform.yaml").write_text("platform: bench\n")
         app = workspace.folder / "shop"
         app.mkdir()
         (app / "mark.py").write_text(SERVER)

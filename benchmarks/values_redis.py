@@ -2,7 +2,7 @@
 
     python benchmarks/values_redis.py [--seconds 60] [--rate 100000] [--stall 2]
 
-The unit calculates a hundred stations with the model of `examples/classic-station`, and sends their registers with
+The unit calculates a hundred stations with the model of `examples/station`, and sends their registers with
 `unit.values`. This program reads the stream in Redis, and compares the number and the sum of what has arrived with
 what was sent. In the middle the system process is stopped for a while, as on a busy machine.
 
@@ -25,7 +25,7 @@ from headworks import unit
 from headworks.values.redis import READINGS
 
 ROOT = Path(__file__).resolve().parent.parent
-sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "examples" / "classic-station")]
+sys.path[:0] = [str(ROOT / "tests"), str(ROOT / "examples" / "station")]
 
 STATIONS = 100
 CYCLE = 4  # the reads per simulation step, which costs more than sending
@@ -39,10 +39,11 @@ services:
 
 def send(seconds: float, rate: int) -> None:
     """Run as a unit, and write the totals to the file `sent`."""
-    from plant import REGISTERS, Plant, step, to_registers
+    from plant import REGISTERS, step, to_registers
+    from plant import STATIONS as PLANTS
 
-    chance, plants = random.Random(1), [Plant()] * STATIONS
-    names = [f"station-{number}.{register.name}" for number in range(STATIONS) for register in REGISTERS]
+    chance, plants = random.Random(1), [PLANTS[1]] * STATIONS
+    names = [f"station-{number}.{address}" for number in range(STATIONS) for address in range(REGISTERS)]
     rounds, total, began = round(seconds * rate / len(names)), 0, time.monotonic()
     for number in range(rounds):
         time.sleep(max(0.0, began + number * len(names) / rate - time.monotonic()))

@@ -100,7 +100,7 @@ def measure(pid: int, directory: Path, seconds: float) -> str:
 @contextmanager
 def headworks(hw: Path, config: dict[str, object], directory: Path) -> Iterator[int]:
     (site := directory / "site").mkdir()
-    (site / "platform.yaml").write_text(yaml.safe_dump({"version": 1, "platform": "plant", **config}, sort_keys=False))
+    (site / "platform.yaml").write_text(yaml.safe_dump({"platform": "plant", **config}, sort_keys=False))
     env = {"PATH": os.environ["PATH"], "HOME": str(directory), "HEADWORKS_HOME": str(directory / "home")}
 
     def run(*words: str) -> None:

@@ -2,7 +2,6 @@
 # The programs communicate only through topics. Start it with `hw up .` in this directory; see README.md for the
 # required packages.
 
-version: 2
 platform: chain
 
 topics:                     # watch the final output with `hw topic tail -f labels`

@@ -1,5 +1,4 @@
 # Exports metrics for Prometheus. Copy the `metrics` service into your own platform.
-version: 2
 platform: monitoring
 
 services:

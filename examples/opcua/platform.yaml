@@ -1,6 +1,5 @@
 # Collects readings from an OPC UA server. See README.md.
 
-version: 2
 platform: opcua
 
 vars:

@@ -1,5 +1,4 @@
 # Needs a cluster of the nodes a, b and c, and `hw store host a b c`.
-version: 2
 services:
   db: {use: postgresql, nodes: [a, b, c]}
   client:

@@ -1,4 +1,3 @@
-version: 2
 platform: pipeline
 services:
   hub: {use: mosquitto}

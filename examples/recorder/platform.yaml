@@ -1,7 +1,6 @@
 # Your own programs on a topic: one publishes this machine's metrics, and one stores each record exactly once.
 # A stage can do the latter in one line. recorder.py shows the technique for a target that has no connector.
 
-version: 2
 platform: recorder
 
 topics:

@@ -1,7 +1,6 @@
 # A commented example of every platform key. Run it with `hw up .` in this directory.
 # Quote strings that contain `: `, `#` or brackets. Durations: 100ms 5s 5m 2h 7d. Sizes: 64MB (1000²), 64MiB (1024²).
 
-version: 2                      # file format version
 platform: reference             # the platform's name; its home is ~/.headworks/reference
 
 include: [common.yaml]          # this file overrides the files that it includes

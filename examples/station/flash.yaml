@@ -1,5 +1,4 @@
 # Fewer disk writes, for a station on an SD card: `hw up . -f flash.yaml`.
 # A crash or power cut can then lose the last ten seconds of readings.
 
-version: 2
 commit_interval: 10s

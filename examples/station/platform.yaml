@@ -1,6 +1,5 @@
 # A pumping station with three pumps. Start it with `hw up .`; README.md has things to try.
 
-version: 2
 platform: station
 
 vars:

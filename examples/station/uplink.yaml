@@ -1,8 +1,6 @@
 # Forwards the per-minute averages to an external Kafka cluster: `hw up . -f uplink.yaml`.
 # Set your cluster's address below. The client is in the extra `kafka`.
 
-version: 2
-
 vars:
   central: 127.0.0.1:9092
 

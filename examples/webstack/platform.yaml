@@ -1,4 +1,3 @@
-version: 2
 platform: webstack
 services:
   db: {use: postgresql}

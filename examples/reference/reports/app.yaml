@@ -1,5 +1,4 @@
 # `app:` declares a separate app. Its units have names like reports/weekly and can use the platform's variables and classes.
-version: 2
 app: reports
 
 classes:

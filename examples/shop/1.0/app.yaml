@@ -1,5 +1,4 @@
 # `hw deploy examples/shop/1.0` tests and deploys this directory. Its units are shop/migrate, shop/api, shop/worker.
-version: 2
 app: shop
 release: "1.0"
 test: [[python3, -m, unittest, -v]]

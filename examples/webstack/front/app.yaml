@@ -1,4 +1,3 @@
-version: 2
 app: front
 build: [npm, ci]
 services:

@@ -1,4 +1,3 @@
-version: 2
 app: shop
 secrets: {django_key: generate}
 build: [[python3, -m, venv, .venv], [pip, install, -r, requirements.txt]]

@@ -2,7 +2,6 @@
 
 import os
 import re
-import shutil
 import signal
 from collections.abc import Iterator
 
@@ -10,16 +9,15 @@ import pytest
 
 from support.cli import Site, site
 from support.ports import free_port
-from support.station import FOLDER
 from support.waiting import wait_for
 
 
 @pytest.fixture
 def station() -> Iterator[Site]:
-    """The example as it is, on a free port."""
+    """The example that `hw init` copies, on a free port."""
     with site() as test_site:
-        shutil.copytree(FOLDER, test_site.folder, dirs_exist_ok=True, ignore=shutil.ignore_patterns("__pycache__"))
-        text = (FOLDER / "platform.yaml").read_text()
+        test_site.hw("init", "--example", "station", str(test_site.folder)).good()
+        text = (test_site.folder / "platform.yaml").read_text()
         assert "plc_port: 15502" in text
         (test_site.folder / "platform.yaml").write_text(text.replace("plc_port: 15502", f"plc_port: {free_port()}"))
         test_site.hw("up", str(test_site.folder), "--wait").good()
@@ -58,16 +56,3 @@ def test_averages_are_buffered_for_the_cluster_and_arrive_once(station: Site) ->
         arrived = wait_for(lambda: central.hw("topic", "tail", "station.minutes", "-n", "999", "--raw").out, "means")
     assert '"readings":' in arrived
     assert station.hw("topic", "tail", "minutes", "-n", "999", "--raw").out.startswith(arrived)
-
-
-@pytest.mark.slow
-def test_the_classic_station_records_and_reports() -> None:
-    with site() as test_site:
-        directory = test_site.folder / "classic"
-        test_site.hw("init", "--example", "station", str(directory)).good()
-        file = directory / "platform.yaml"
-        file.write_text(file.read_text().replace("15502", str(free_port())))
-        test_site.hw("up", str(directory), "--wait").good()
-        wait_for(lambda: "level" in test_site.hw("topic", "tail", "plc.readings").out, "a reading")
-        test_site.hw("run", "rollup").good()
-        wait_for((test_site.home / "station/report.txt").exists, "the report")

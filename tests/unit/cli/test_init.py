@@ -86,16 +86,10 @@ def test_an_example_is_a_valid_platform(name: str, tmp_path: Path) -> None:
     assert validate([file]) == ()
 
 
-def test_the_station_keeps_its_released_units_and_topics(tmp_path: Path) -> None:
-    call("--example", "station", str(tmp_path))
-    assert validate([tmp_path / "platform.yaml"]) == ()
-    document = yaml.safe_load((tmp_path / "platform.yaml").read_text())
-    assert [list(document[section]) for section in ("topics", "stages", "services", "tasks")] == [
-        ["plc.readings", "host.readings"],
-        ["plc-poller", "minutes"],
-        ["plc", "host-metrics", "recorder", "alarm"],
-        ["tables", "rollup", "report", "storm"],
-    ]
+@pytest.mark.parametrize("name", ["station", "plant"])
+def test_the_station_is_the_example_of_the_readme(name: str, tmp_path: Path) -> None:
+    call("--example", name, str(tmp_path))
+    assert (tmp_path / "platform.yaml").read_text() == (ROOT / "examples/station/platform.yaml").read_text()
 
 
 def test_compiled_files_are_no_part_of_an_example(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -42,7 +42,6 @@ FIRST = f"""\
 # After an edit, run `hw plan` in this directory to preview the changes, and `hw apply` to apply them.
 # `hw explain services` describes the keys.
 
-version: 2                  # file format version
 platform: NAME
 shared_topics: []           # topics that other users of this machine may read and write
 
@@ -75,15 +74,14 @@ class Example(NamedTuple):
     directory: str = ""  # in `examples`, if it differs from the name
 
 
-EXAMPLES = {  # scripts rely on the units and topics of a released example, so a redesign needs a new name
-    "plant": Example(
+EXAMPLES = {
+    "station": Example(
         "Modbus devices with history, an alarm and a dashboard",
         "connector extras",
         connector_extras=("modbus", "query"),
-        directory="station",
     ),
-    "station": Example(
-        "polling, recording and monitoring a PLC", "pymodbus", connector_extras=("modbus",), directory="classic-station"
+    "plant": Example(
+        "the same as `station`", "connector extras", connector_extras=("modbus", "query"), directory="station"
     ),
     "recorder": Example("your own programs that write and read a topic exactly once"),
     "pipeline": Example(
@@ -134,7 +132,7 @@ def init(
 
     \b
     hw init shop
-    hw init --example plant
+    hw init --example station
     hw init --from mqtt://hub/plant/#
     hw init --from modbus://10.0.0.7/1 --tags registers.csv
     """

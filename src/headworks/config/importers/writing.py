@@ -32,8 +32,10 @@ def text_of(content: Mapping[str, Any], comments: Sequence[str], remarks: Sequen
             ]
     settings = {key: value for key, value in content.items() if not isinstance(value, dict)}
     head = ["".join(char if char.isprintable() else "?" for char in line) for line in head]
-    top = {"version": 2} | {key: _styled(value, 0, key) for key, value in settings.items()}
-    parts = [[f"# {line}" for line in head], yaml_lines(top)]
+    top = {key: _styled(value, 0, key) for key, value in settings.items()}
+    parts = [[f"# {line}" for line in head]]
+    if top:
+        parts.append(yaml_lines(top))
     for key, section in content.items():
         if section and key not in settings:
             parts.append(yaml_lines({key: {name: _styled(value, 1, name) for name, value in section.items()}}))

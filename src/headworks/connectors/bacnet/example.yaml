@@ -1,7 +1,6 @@
 # Polls three objects of the BACnet/IP device on port 47808.
 #   hw up example.yaml -d
 #   hw topic tail -f readings
-version: 2
 platform: bacnet-example
 stages:
   ahu:

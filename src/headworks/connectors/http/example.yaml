@@ -1,7 +1,6 @@
 # Receives webhooks, polls the HTTP server on port 8000, and posts all records to it.
 #   hw up example.yaml -d
 #   curl --retry 5 http://127.0.0.1:8417/readings -d '{"level": 1.5}'
-version: 2
 platform: http-example
 stages:
   receive:

@@ -2,7 +2,6 @@
 #   hw up example.yaml -d
 #   hw topic produce readings '{"level": 1.5}'
 #   hw topic tail -f copies
-version: 2
 platform: kafka-example
 topics:
   readings: {}

@@ -2,7 +2,6 @@
 #   hw up example.yaml -d
 #   printf 'time,level\n2027-01-05T12:00:00Z,1.5\n' >> tank-2027-01-05.csv
 #   hw topic tail readings
-version: 2
 platform: lines-example
 stages:
   logger:

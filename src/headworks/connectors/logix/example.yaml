@@ -1,7 +1,6 @@
 # Polls two Logix controllers, which listen on the ports 14818 and 14819 instead of 44818.
 #   hw up example.yaml -d
 #   hw topic tail -f readings
-version: 2
 platform: logix-example
 stages:
   pumps:

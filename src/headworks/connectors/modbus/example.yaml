@@ -1,7 +1,6 @@
 # Polls unit 1 of the Modbus TCP server on port 5020.
 #   hw up example.yaml -d
 #   hw topic tail -f readings
-version: 2
 platform: modbus-example
 stages:
   meter:

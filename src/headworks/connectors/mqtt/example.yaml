@@ -2,7 +2,6 @@
 #   hw up example.yaml -d
 #   mosquitto_sub -t alarms/level &
 #   mosquitto_pub -r -t plant/tank -m '{"level": 1.5}'
-version: 2
 platform: mqtt-example
 stages:
   sensors:

@@ -1,7 +1,6 @@
 # Subscribes to a variable of the OPC UA server on port 4840.
 #   hw up example.yaml -d
 #   hw topic tail -f readings
-version: 2
 platform: opcua-example
 stages:
   plc:

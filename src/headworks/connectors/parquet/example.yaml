@@ -2,7 +2,6 @@
 #   hw up example.yaml -d
 #   hw topic produce readings '{"level": 1.5}'
 #   hw query 'select level from archive'
-version: 2
 platform: parquet-example
 topics:
   readings: {}

@@ -1,5 +1,4 @@
 # Polls a scale with the driver of docs/devices/drivers.md. Install it with `hw plugin add ./scale-driver`.
-version: 2
 platform: scales
 stages:
   scale:

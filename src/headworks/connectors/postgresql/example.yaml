@@ -3,7 +3,6 @@
 #   hw up example.yaml -d
 #   hw topic produce readings '{"id": 1, "level": 1.5}'
 #   hw topic tail -f copies
-version: 2
 platform: postgresql-example
 topics:
   readings: {}

@@ -3,7 +3,6 @@
 #   hw service exec cache -- redis-cli xadd plant '*' id 1 level 1.5
 #   hw service exec cache -- redis-cli hset tank:1 level 2.5 pump 1
 #   hw topic tail -f readings
-version: 2
 platform: redis-example
 services:
   cache: {use: redis}

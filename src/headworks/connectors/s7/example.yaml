@@ -1,7 +1,6 @@
 # Polls two Siemens controllers, which listen on the ports 1102 and 1103 instead of 102.
 #   hw up example.yaml -d
 #   hw topic tail -f readings
-version: 2
 platform: s7-example
 stages:
   presses:

@@ -30,7 +30,6 @@ _HEAD = """\
 # After an edit, run `hw apply` in this directory. `hw stage try STAGE --edited` checks a stage first.
 # `hw explain stages` describes the keys.
 
-version: 2                  # file format version
 platform: {name}
 {zone}
 shared_topics: []           # topics that other users of this machine may read and write
