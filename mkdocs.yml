@@ -150,7 +150,6 @@ nav:
       - operations/troubleshooting.md
   - Reference:
       - reference/configuration.md
-      - reference/file-versions.md
       - reference/fields.md
       - reference/list-columns.md
       - reference/test-files.md
@@ -173,14 +172,7 @@ nav:
       - reference/import-keys.md
       - reference/compatibility.md
       - reference/third-party.md
-  - Upgrading:
-      - CHANGELOG.md
-      - upgrading/0.6.0.md
-      - upgrading/0.5.0.md
-      - upgrading/0.4.0.md
-      - upgrading/0.3.0.md
-      - upgrading/0.2.0.md
-      - upgrading/0.1.0.md
+  - CHANGELOG.md
   - Benchmarks:
       - benchmarks.md
       - contributors/measurements.md
