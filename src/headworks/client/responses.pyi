@@ -259,7 +259,6 @@ class Condition(TypedDict):
     occurrence: Occurrence | None
     items: list[int]
     period: list[float] | None
-    has_summary: bool
 
 class Config(TypedDict):
     digest: str
@@ -350,11 +349,6 @@ class Disk(TypedDict):
 class DiskPart(TypedDict):
     name: str
     size_bytes: int
-
-class Effect(TypedDict):
-    area: str
-    text: str
-    units: list[str]
 
 class Entries(TypedDict):
     entries: list[EntryShape]
@@ -683,9 +677,9 @@ class Notified(TypedDict):
 class Occurrence(TypedDict):
     serial: int
     at: float
-    rearms: bool
     since_at: float
     past_until_at: float
+    rearms: bool
 
 class OffsiteSummary(TypedDict):
     backup_at: float | None
@@ -1079,7 +1073,6 @@ class SettingChange(TypedDict):
     risk: str | None
     warning: str
     from_recipe: bool
-    effects: NotRequired[list[Effect]]
 
 class SilenceShape(TypedDict):
     id: str
@@ -1187,8 +1180,8 @@ class Topics(TypedDict):
     node: str
     links: dict[str, str]
     actual: NotRequired[dict[str, dict[str, Any] | None]]
-    zone: str
     file_version: int
+    zone: str
     schema: str
 
 class Traffic(TypedDict):

@@ -2,7 +2,7 @@
 
 The system process runs these when it opens a home, which includes a restored one. Each is safe to repeat.
 
-    home_files.py      the files beside the store
+    home_files.py      the files beside the store, with one module for each old format
     store_tables.py    the store's tables, from formats 1 and 2
     state.py           the state in the store, to format 9
     specs.py           its specs, and queries.py their SQL

@@ -71,10 +71,9 @@ def notes(converted: ConvertedState) -> Iterator[tuple[list[str], str]]:
         for text, is_affected in table.items():
             if affected := [unit.full_name for unit in units if is_affected(unit)]:
                 yield affected, text
-    for stage in filter(_reads_list, stages):
-        summary = f"stage-warning:{stage.full_name}"
-        if users := [name for name, unit in platform.units.items() if _mentions(unit, stage)]:
-            yield users, f"failed devices no longer raise `{summary}`. Match their own alerts, `device:…`."
+    lists = [stage.full_name for stage in stages if _reads_list(stage)]
+    if lists and (users := [name for name, unit in platform.units.items() if _matches_summary(unit, lists)]):
+        yield users, "failed devices no longer raise `stage-warning:UNIT`. Match `device:UNIT:…` and `gateway:UNIT:…`."
     if converted.is_version_1:
         yield [], f"queries, `--from` and exports use the time zone {platform.zone}."
     for release in converted.state.releases.values():
@@ -82,7 +81,8 @@ def notes(converted: ConvertedState) -> Iterator[tuple[list[str], str]]:
             yield [], f"{release.app} {release.name} cannot be activated again, because {release.unusable}."
 
 
-def _mentions(unit: UnitSpec, stage: UnitSpec) -> bool:
-    """Whether a unit's triggers or command may select the former summary alert of a stage."""
-    text = msgspec.json.encode([unit.triggers, unit.command]).decode()
-    return bool(re.search(rf"stage-warning(:({re.escape(stage.full_name)}\b|[^\"]*\*)|[^:])", text))
+def _matches_summary(unit: UnitSpec, stages: list[str]) -> bool:
+    """Whether a unit's triggers may select the alert that stood for all failed devices of one of these stages."""
+    triggers = msgspec.json.encode([unit.triggers, unit.stage and unit.stage.sql]).decode()
+    subjects = re.findall(r"stage-warning:?([\w/-]*)", triggers)
+    return any(stage.startswith(subject) for subject in subjects for stage in stages)

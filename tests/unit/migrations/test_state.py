@@ -28,6 +28,7 @@ from headworks.model.digests import config_digest, run_digest
 from headworks.model.home_format import FORMAT
 from headworks.model.keys import PLATFORM_KEY, instance_key, previous_key, release_key, spec_key
 from headworks.model.releases.releases import Release
+from headworks.model.scheduling.triggers import Data
 from headworks.model.specs import TASK_RESTART, PlatformSpec, Restart, TopicSchema, TopicSpec, UnitSpec
 from headworks.model.stage.specs import StageSpec
 from headworks.model.state import Instance, PreviousSpec, Run, State
@@ -35,6 +36,7 @@ from headworks.operations.backup.writing import stored_state
 from headworks.operations.self_update.upgrade_notes import own_notes
 from headworks.store.sqlite.backup import SqliteSnapshot, format_of
 from headworks.store.sqlite.tables import Tables
+from headworks.system.cluster.store.store_location import with_texts
 from headworks.system.journals.event_history import History
 from headworks.system.loop.state_store import StateStore
 from headworks.system.loop.stored_state import state_entries
@@ -347,3 +349,17 @@ def test_a_note_names_only_the_affected_unit(tmp_path: Path, unit: UnitSpec, not
     others = stage_unit(name="plain"), UnitSpec("main", "t", "task", ("hw", "topic", "repair", "history"), "/")
     found = notes(ConvertedState(tmp_path, entries(unit, *others)))
     assert [names for names, text in found if note in text] == [["main/s"]]
+
+
+@pytest.mark.parametrize(("edition", "expected"), [(1, [["main/all", "main/meters"]]), (2, [])])
+def test_triggers_on_the_summary_alert_of_a_list_are_reported(tmp_path: Path, edition: int, expected: list) -> None:
+    def task(name: str, about: str) -> UnitSpec:
+        return UnitSpec("main", name, "task", ("x",), "/", triggers=(Data("events", where=f'about == "{about}"'),))
+
+    tasks = task("all", "stage-warning:"), task("meters", "stage-warning:main/s"), task("other", "stage-warning:main/x")
+    found = notes(ConvertedState(tmp_path, entries(stage_unit(source="modbus://*/1"), *tasks, edition=edition)))
+    assert [names for names, text in found if "stage-warning" in text] == expected
+
+
+def test_a_cluster_store_opens_with_the_options_that_an_earlier_release_stored() -> None:
+    assert with_texts("etcd://h?cert=a.pem&cert_key=b.pem", {}) == "etcd://h?certificate=a.pem&key=b.pem"

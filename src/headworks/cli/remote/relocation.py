@@ -18,7 +18,7 @@ from headworks.host.accounts import login_name
 from headworks.model.specs import UnitSpec
 
 COPIED_BYTES_MAX = 64 << 20
-_PLACEHOLDER = re.compile(rb"version: [12]\nplatform: headworks\n(shared_topics: \[\]\n)?")
+_PLACEHOLDER = re.compile(rb"(version: [12]\n)?platform: headworks\n(shared_topics: \[\]\n)?")
 
 
 def is_writable(path: Path) -> bool:

@@ -32,7 +32,7 @@ SCRIPT_SUFFIXES = (
     ".sh", ".bat", ".cmd", ".ps1", ".py", ".js", ".mjs", ".rb", ".pl", ".php", ".sql",
     ".conf", ".ini", ".toml", ".yaml", ".yml",
 )  # fmt: skip
-_FILE_OPTIONS = r"ca|certificate|cert|cert_key|key|ssl\.\w+\.location|ssl(?:rootcert|cert|key|crl)|passfile"
+_FILE_OPTIONS = r"ca|certificate|key|ssl\.\w+\.location|ssl(?:rootcert|cert|key|crl)|passfile"
 _ADDRESS_FILE = re.compile(rf"(?:^csv:|[?&#](?:{_FILE_OPTIONS})=)([^?&#]+)")
 
 

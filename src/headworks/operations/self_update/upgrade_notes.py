@@ -31,7 +31,7 @@ from headworks.names import short
 from headworks.store.sqlite.backup import SqliteSnapshot
 from headworks.system.loop.stored_state import state_entries
 
-HEADING = "Upgrade notes for this platform (see the changelog):"
+HEADING = "Upgrade notes for this platform (see Compatibility in the manual):"  # other nodes search for it
 
 
 def own_notes(home: Path) -> str:

@@ -16,7 +16,7 @@ MOMENT = "'2026-03-29 14:05:09.123456+02'::timestamptz"
 def value(expression: str, scratch: Path) -> str | None:
     rows = list[tuple[str | None, ...]]()
     catalog = TableCatalog(pytest.fail, print, scratch, Scan())  # type: ignore[arg-type]
-    zone = PlatformZone("Europe/Berlin", 2)
+    zone = PlatformZone("Europe/Berlin")
     engine.run(f"select {expression}", catalog, "64MB", lambda result: rows.extend(result.rows), zone=zone)
     return rows[0][0]
 

@@ -18,7 +18,7 @@ from headworks.historian.queries.tables import TableCatalog
 from headworks.operations.platform_zone import PlatformZone
 from headworks.operations.times import instant
 
-BERLIN, IGNORED = PlatformZone("Europe/Berlin", 2), PlatformZone("Europe/Berlin", 1)
+BERLIN, IGNORED = PlatformZone("Europe/Berlin"), PlatformZone("Europe/Berlin", 1)
 TIMES = [datetime(2025, 12, 31, tzinfo=UTC) + timedelta(minutes=30 * step) for step in range(48 * 367)]
 Query = Callable[..., tuple[list[Any], list[str]]]
 
@@ -48,7 +48,7 @@ def counts(zone: str, form: str, shift_h: int = 0) -> dict[str, str]:
 
 @pytest.mark.parametrize("zone", ["America/New_York", "Asia/Kolkata", "UTC"])
 def test_days_follow_any_zone(query: Query, zone: str) -> None:
-    rows, _ = query("select time_bucket('1 day', time)::date, count(*) from t group by 1", PlatformZone(zone, 2))
+    rows, _ = query("select time_bucket('1 day', time)::date, count(*) from t group by 1", PlatformZone(zone))
     assert dict(rows) == counts(zone, "%Y-%m-%d")
 
 
@@ -136,7 +136,7 @@ def test_the_zone_applies_to_the_restricted_queries_of_ssh_users(query: Query) -
 
 def test_a_zone_that_duckdb_lacks_is_refused(query: Query) -> None:
     with pytest.raises(Refused, match="does not have the time zone Mars/Olympus"):
-        query("select 1", PlatformZone("Mars/Olympus", 2))
+        query("select 1", PlatformZone("Mars/Olympus"))
 
 
 @pytest.mark.parametrize(
@@ -153,14 +153,14 @@ def test_a_zone_that_duckdb_lacks_is_refused(query: Query) -> None:
 def test_the_time_of_an_option_is_in_the_zone(text: str, expected: str) -> None:
     now, warnings = datetime.fromisoformat("2026-03-29T22:30Z").timestamp(), []
     assert BERLIN.instant(text, now, warnings.append) == datetime.fromisoformat(expected).timestamp() and not warnings
-    assert PlatformZone("Pacific/Chatham", 1).instant(text, now, warnings.append) == instant(text, now)
+    assert PlatformZone("Pacific/Chatham").instant(text, now, warnings.append) == instant(text, now)
     assert len(warnings) == (not text.endswith(("Z", "h")))
 
 
 @pytest.mark.parametrize("zone", ["Europe/Berlin", "America/New_York", "Asia/Kolkata"])
 def test_the_repeated_hour_is_truncated_separately(query: Query, zone: str) -> None:
     hours = "select date_trunc('hour', time), count(*) as n from t where time > '2026-03-01' group by 1"
-    assert query(f"select max(n) from ({hours})", PlatformZone(zone, 2))[0] == [("2",)]
+    assert query(f"select max(n) from ({hours})", PlatformZone(zone))[0] == [("2",)]
 
 
 @pytest.mark.parametrize(

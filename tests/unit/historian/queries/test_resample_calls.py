@@ -29,7 +29,7 @@ def query(tmp_path, monkeypatch):
 
         requests, rows = [], []
         monkeypatch.setattr(resampled, "write_table", write_table)
-        catalog, zone = TableCatalog(lambda: None, lambda *_: None, tmp_path, Scan(period)), PlatformZone("CET", 2)
+        catalog, zone = TableCatalog(lambda: None, lambda *_: None, tmp_path, Scan(period)), PlatformZone("CET")
         catalog.redactor = guard and Redactor(["tank"])
         engine.run(sql, catalog, "256MB", lambda result: rows.extend(result.rows), guard=guard, zone=zone)
         return rows, requests

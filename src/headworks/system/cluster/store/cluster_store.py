@@ -45,6 +45,7 @@ from headworks.system.cluster.store.store_location import (
     with_texts,
 )
 from headworks.system.loop.tasks import start_task
+lazy from headworks.migrations.specs import current_address
 lazy from headworks.store.remote import Remote
 lazy from headworks.system.cluster.edge.edge_uplink import EdgeUplink
 
@@ -154,7 +155,8 @@ class ClusterStore:
 
         def known() -> dict[str, StoreSecret]:
             local_secrets, others = referenced_secrets(self.home, address), newest(secrets, self.known.secrets)
-            return {**others, **local_secrets} if self.known.file == address else {**local_secrets, **others}
+            is_configured_here = current_address(self.known.file) == current_address(address)
+            return {**others, **local_secrets} if is_configured_here else {**local_secrets, **others}
 
         return await open_server(self.identity.platform, address, known)
 

@@ -21,6 +21,7 @@ from headworks.home import Layout
 from headworks.model.specs import Publish
 from headworks.store.move_state import StoreEndpoint
 from headworks.system.cluster.store.store_routes import Route
+lazy from headworks.migrations.specs import current_address
 
 STORE_UNITS_PATH = "/v1/nodes/store/units/{app}"
 
@@ -112,14 +113,14 @@ def _written_at(secret: StoreSecret) -> float:
 
 
 def with_texts(address: str, secrets: Mapping[str, StoreSecret]) -> str:
-    """The address with its passwords substituted and URL-quoted."""
+    """The address with its passwords substituted and URL-quoted. Any release may have stored it in the cluster."""
 
     def answer(ref: Reference) -> str | None:
         secret = secrets.get(f"{ref.kind}:{ref.name}")
         return None if secret is None else quote(secret.text, safe="")
 
     try:
-        return expand(address, answer)
+        return expand(current_address(address), answer)
     except VariableError as error:
         hint = "provide the value on this node, or start a node that has it"
         raise Refused(f"cannot use the address of the cluster store: {error.message}", hint=hint) from None

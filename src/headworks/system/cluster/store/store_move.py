@@ -32,6 +32,7 @@ from headworks.store.prefixed import PrefixedEngine
 from headworks.system.cluster.store.cluster_store import LOCAL_PREFIX, ClusterStore, open_server
 from headworks.system.cluster.store.store_location import StoreNotice, referenced_secrets
 from headworks.system.cluster.store.store_routes import to_other_machines
+lazy from headworks.migrations.specs import current_address
 
 CHECK_S = 20.0  # for a node to test the new location
 CONNECT_TIMEOUT_S = 5.0  # for this node to reach the current location after a start
@@ -55,7 +56,7 @@ async def _move_store(shared: ClusterStore, address: str, *, replacing: bool, fo
     with suppress(Error):  # it may be unavailable, or have moved before this process started
         await shared.follower.arrived(shared.place, CONNECT_TIMEOUT_S)
     identity, old = shared.identity, shared.place
-    if address == (old.address or (EMBEDDED if old.node == identity.name else "")):
+    if address == (current_address(old.address) or (EMBEDDED if old.node == identity.name else "")):
         return
     number = generation(hosting_service(address)) or old.number + 1
     if number <= old.number:
@@ -183,7 +184,7 @@ async def _notify(shared: ClusterStore, name: str, notice: StoreNotice) -> None:
 async def probe_location(shared: ClusterStore, notice: StoreNotice) -> StoreNotice:
     """Test a new location on another node's request. Raises an error if this node cannot use it."""
     if notice.place.address:
-        check_address(notice.place.address)
+        check_address(current_address(notice.place.address))
         engine = await shared.open_server(notice.place.address, notice.secrets)
         try:
             await state_of(engine)
@@ -212,7 +213,7 @@ async def store_of_invitation(invitation: Invitation, response: dict[str, Any]) 
     notice = msgspec.convert(encoded, StoreNotice)
     if notice.place.address:
         try:
-            check_address(notice.place.address)
+            check_address(current_address(notice.place.address))
             if to_other_machines(notice.routes):  # reachable only by members
                 await asyncio.to_thread(nginx.program)
             else:
