@@ -157,21 +157,19 @@ class Night:
         silences = (item for item in self.silences if pump.line == 0 and item.pattern in ("*", pump.key))
         return any(item.from_at - DELAY_S_MAX <= expected.since_at <= item.until_at for item in silences)
 
-    def is_notified(self, id: str, expected: Expected, *, may_continue: bool) -> bool:
-        """A message reports this episode or a later one in time. In version 1, an announced alert may cover it."""
-        was_open = False
+    def is_notified(self, id: str, expected: Expected) -> bool:
+        """A message reports this episode or a later one in time."""
         for at, notice in self.plant.delivered:
             if notice.id != id:
                 continue
             occurrence = notice.alert.problem.occurrence
-            if (occurrence.at if occurrence else notice.at) < expected.since_at:
-                was_open = notice.kind != "AlertSolved"
-            elif notice.kind != "AlertSolved" and at <= expected.since_at + DELAY_S_MAX:
+            is_current = (occurrence.at if occurrence else notice.at) >= expected.since_at
+            if is_current and notice.kind != "AlertSolved" and at <= expected.since_at + DELAY_S_MAX:
                 return True
-        return may_continue and was_open
+        return False
 
 
-def check_pump(night: Night, pump: Pump, version: int) -> None:
+def check_pump(night: Night, pump: Pump) -> None:
     log = night.plant.system.watch.episodes.log
     violations, failures = (list(log.of(f"{id}:{pump.key}"))[::-1] for id in ("rule:range", "device:main/pumps"))
     assert [(item.since_at, item.resolved_at, item.peak, item.limit) for item in violations] == [
@@ -181,12 +179,12 @@ def check_pump(night: Night, pump: Pump, version: int) -> None:
         assert 0 <= episode.since_at - expected.since_at <= DELAY_S_MAX
         assert 0 <= episode.resolved_at - expected.resolved_at <= DELAY_S_MAX
     for episode, expected in zip(violations + failures, pump.violations + pump.failures, strict=True):
-        is_notified = night.is_notified(episode.about, expected, may_continue=version == 1 and bool(episode.rule))
+        is_notified = night.is_notified(episode.about, expected)
         assert is_notified or (episode.silenced and night.may_be_silenced(pump, expected)), episode
         if pump.line:
             assert not episode.silenced
-            assert episode.taken_by == expected.taken_by or (version == 1 and episode.taken_by), episode
-            assert version == 1 or any(item.kind != "recovery" for item in episode.notified), episode
+            assert episode.taken_by == expected.taken_by, episode
+            assert any(item.kind != "recovery" for item in episode.notified), episode
     for episodes in filter(None, (violations, failures)):
         recoveries = [item for _, item in night.plant.delivered if item.id == episodes[0].about]
         for notice in (item for item in recoveries if item.kind == "AlertSolved"):
@@ -194,15 +192,14 @@ def check_pump(night: Night, pump: Pump, version: int) -> None:
             assert data["until"] in [episode.resolved_at for episode in episodes], notice
             assert notice.text.endswith(f"(alert lasted {span(data['until'] - data['since'])})")
     assert all(episode.labels == {"line": str(pump.line)} for episode in violations)
-    if pump.line and version == 2:
+    if pump.line:
         listed = {alarm.about: alarm.occurrences for alarm in ended_alarms(log, (), of_all_nodes=True)}
         assert listed.get(f"rule:range:{pump.key}", 0) == sum(not item.taken_by for item in pump.violations)
 
 
-@pytest.mark.parametrize("version", [1, 2])
 @pytest.mark.parametrize("seed", seeds(size("ALARM_NIGHTS", 10, gate=1)))
-def test_every_episode_is_notified_and_recorded(seed, version, tmp_path, monkeypatch):
-    plant = Plant(tmp_path, version, monkeypatch)
+def test_every_episode_is_notified_and_recorded(seed, tmp_path, monkeypatch):
+    plant = Plant(tmp_path, monkeypatch)
     try:
         night = Night(plant, Random(seed))
         for number in range(STEPS):
@@ -213,7 +210,7 @@ def test_every_episode_is_notified_and_recorded(seed, version, tmp_path, monkeyp
         assert any(notice.alert.problem.group for _, notice in plant.delivered), "a digest"
         assert "cannot check p1, p29 against `high` and `low`" in plant.rule.warning
         for pump in night.pumps:
-            check_pump(night, pump, version)
+            check_pump(night, pump)
     finally:
         plant.stop_system()
         plant.loop.close()

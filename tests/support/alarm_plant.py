@@ -135,9 +135,9 @@ class SystemProcess:
 class Plant:
     """`system` and `rule` are None while their processes are down."""
 
-    def __init__(self, home: Path, version: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    def __init__(self, home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.home, self.loop = home, asyncio.new_event_loop()
-        self.spec = loaded_from(home, f"version: {version}{CONFIGURATION}").spec
+        self.spec = loaded_from(home, CONFIGURATION).spec
         self.time = 1_700_000_000.0
         clock = SimpleNamespace(time=lambda: self.time, monotonic=lambda: self.time)
         for module in (alarm_reports, alert_rule, violations):

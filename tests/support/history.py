@@ -26,6 +26,7 @@ from headworks.history.snapshot import ArchiveSnapshot
 from headworks.history.topic_chunks import chunks_in
 from headworks.model.cluster.origin import NODE_HEADER
 from headworks.model.stage.positions import Position
+from headworks.records.typed_records import TYPES_HEADER
 from headworks.streams.client.connect import connect
 from headworks.streams.client.topic_lookup import id_of
 from headworks.streams.log.record_batch import Record
@@ -70,12 +71,13 @@ class ArchivedTopic:
         self.on_progress = lambda _: self.stage.tick()
 
     def send(self, *rows):
-        """The stage buffers the rows. `origin` is the node of a row."""
+        """The stage buffers the rows. `origin` is the node of a row, and `types` declares those of its fields."""
         records = []
         for item in rows:
-            fields = {name: value for name, value in item.items() if name not in ("key", "time", "origin")}
+            fields = {name: value for name, value in item.items() if name not in ("key", "time", "origin", "types")}
             key, value = item["key"] and item["key"].encode(), json.dumps(fields).encode()
             headers = ((NODE_HEADER, item["origin"].encode()),) if "origin" in item else ()
+            headers += ((TYPES_HEADER, json.dumps(item["types"]).encode()),) if "types" in item else ()
             records.append(Record(key, value, headers, item["time"]))
         self.cluster.producer().append(self.topic, records, 0)
         self.count += len(rows)

@@ -63,8 +63,6 @@ def _readings() -> Iterator[str]:
 def endpoint() -> Iterator[Endpoint]:
     with site() as here:
         here.write(CONFIG.replace("PORT", str(port := free_port())))
-        path = here.folder / "platform.yaml"
-        path.write_text(path.read_text().replace("version: 2", "version: 2"))
         here.hw("up", str(here.folder), "--wait").good()
         (history := here.root / "history.csv").write_text("\n".join(_readings()) + "\n", encoding="utf-8")
         here.hw("topic", "load", "readings", str(history), "--yes").good()

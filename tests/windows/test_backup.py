@@ -5,7 +5,6 @@ from support.windows_site import WindowsSite
 
 def test_a_restore_brings_back_records_data_and_configuration(windows: WindowsSite) -> None:
     configuration = """
-        version: 1
         platform: plant
         topics: {readings: {}}
         tasks:

@@ -17,7 +17,7 @@ from support.windows_site import WindowsSite
 
 
 def apply(windows: WindowsSite, **sections: Any) -> None:
-    windows.write("platform.yaml", json.dumps({"version": 1, "platform": "plant", **sections}, ensure_ascii=False))
+    windows.write("platform.yaml", json.dumps({"platform": "plant", **sections}, ensure_ascii=False))
     windows.hw("up", ".", "--wait")
 
 

@@ -81,7 +81,7 @@ class Settings:
 
 def edge_platform() -> Yaml:
     """The load of the test's host is no condition of the machines."""
-    return {"version": 1, "platform": "endurance", "health": {"patience": "3650d"}}
+    return {"platform": "endurance", "health": {"patience": "3650d"}}
 
 
 def platform(settings: Settings) -> Yaml:
@@ -168,7 +168,7 @@ def shop(settings: Settings, release: str) -> Yaml:
         "upgrade": {"healthy_for": "1s"},
     }
     services = {"web": web, "mailer": mailer, "journal": journal}
-    return {"version": 1, "app": "shop", "env": {"SHOP_RELEASE": release}, "services": services}
+    return {"app": "shop", "env": {"SHOP_RELEASE": release}, "services": services}
 
 
 def field_app(settings: Settings, release: str) -> Yaml:
@@ -176,7 +176,6 @@ def field_app(settings: Settings, release: str) -> Yaml:
     on_edge = {"node": EDGE, "env": {"FIELD_RELEASE": release}, "upgrade": {"healthy_for": "1s"}}
     stamp = "select id, celsius, cast(time as text) as copy, time as time from records"  # accepts late arrivals
     return {
-        "version": 1,
         "app": "field",
         "topics": {"buffer": {}},
         "alerts": {"rules": {"hot": {"topic": "buffer", "when": "celsius > 90", "for": "1s", "node": EDGE}}},

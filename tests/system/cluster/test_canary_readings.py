@@ -1,18 +1,16 @@
-"""A release that reads no device stops at the canary, or is deployed with a warning in version 1."""
+"""A release that reads no device stops at the canary."""
 
 import os
 import signal
 from concurrent.futures import ThreadPoolExecutor
 
-from headworks.signals.baseline import WAIT_S
-from support.cli import Site, site
+from support.cli import Site
 from support.machines import machines
 from support.modbus import modbus_server
 from support.ports import free_port
 from support.waiting import wait_for
 
 APP = """
-version: {version}
 app: field
 release: "{release}"
 stages:
@@ -24,7 +22,6 @@ stages:
     node: {{every: {{role: edge}}}}
     upgrade: {{healthy_for: 0s}}
 """
-SHORTER_THAN_THE_CHECK = ("--timeout", f"{WAIT_S - 5:g}")
 
 
 def wait_for_pumps(station: Site) -> None:
@@ -38,11 +35,11 @@ def test_a_release_with_a_wrong_port_stops_at_the_canary() -> None:
     port, dead_port = free_port(), free_port()
     with modbus_server(port), machines("hub", "north", "south", edges=("north", "south")) as (hub, north, south):
 
-        def deploy(release: str, port: int, version: int = 2, options: tuple[str, ...] = ()):
+        def deploy(release: str, port: int):
             (hub.root / "field").mkdir(exist_ok=True)
-            text = APP.format(version=version, release=release, port=port, dead_port=dead_port)
+            text = APP.format(release=release, port=port, dead_port=dead_port)
             (hub.root / "field/app.yaml").write_text(text)
-            return hub.hw("deploy", str(hub.root / "field"), *options, timeout_s=600)
+            return hub.hw("deploy", str(hub.root / "field"), timeout_s=600)
 
         hub.hw("node", "label", "south", "canary=true").good()
         deploy("first", port).good()
@@ -60,33 +57,3 @@ def test_a_release_with_a_wrong_port_stops_at_the_canary() -> None:
         assert "south: field/pumps no longer delivers good readings of pump-1 and 1 more" in failed.err
         assert north.units()["pumps"]["pid"] == untouched
         wait_for_pumps(south)
-
-        assert "warning: " not in deploy("second", port, version=1).good().err
-        wait_for_pumps(south)
-        wait_for_pumps(north)
-        warned = deploy("tolerated", dead_port, version=1, options=SHORTER_THAN_THE_CHECK).good()
-        assert "warning: south: field/pumps no longer delivers good readings" in warned.out + warned.err
-        assert "warning: north: field/pumps " in warned.out + warned.err
-
-
-def test_a_wait_that_can_only_warn_ends_at_the_timeout_with_its_warning() -> None:
-    port, dead_port = free_port(), free_port()
-    with modbus_server(port), site() as here:
-
-        def deploy(release: str, port: int, version: int = 1):
-            (here.root / "field").mkdir(exist_ok=True)
-            text = APP.format(version=version, release=release, port=port, dead_port=dead_port)
-            (here.root / "field/app.yaml").write_text(text.replace("node: {every: {role: edge}}", ""))
-            return here.hw("deploy", str(here.root / "field"), *(() if release == "first" else SHORTER_THAN_THE_CHECK))
-
-        here.up("")
-        deploy("first", port).good()
-        wait_for_pumps(here)
-        warned = deploy("tolerated", dead_port).good()
-        assert "warning: field/pumps no longer delivers good readings" in warned.out + warned.err
-        (app,) = [app for app in here.hw("app", "ls", "--json").good().json["apps"] if app["name"] == "field"]
-        assert (app["release"], app["upgrade"]) == ("tolerated", None)
-
-        here.hw("rollback", "field").good()
-        wait_for_pumps(here)
-        assert deploy("strict", dead_port, version=2).code == 124

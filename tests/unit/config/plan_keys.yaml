@@ -9,7 +9,7 @@
   set:
     {platform: other, zone: Europe/Berlin, vars: {v: b}, env: {A: b}, env_file: a.env, include: more.yaml, pools: {p: 2},
      shared_topics: [], apps_directory: /srv/apps, disk_limit: 50GB, commit_interval: 7s, classes: {c: {nice: 2}},
-     version: 2, shifts: {day: "06:00"}}
+     shifts: {day: "06:00"}}
   as: {vars: command, include: services.more, commit_interval: to, classes: nice}
 - {section: Engines, at: engines, set: {streams: "kafka://k:9092", store: "postgresql://u@db/s", values: "redis://r:6379"}}
 - {section: Streams, at: engines.streams, with: {servers: "k:9092"}, set: {servers: "l:9092"}}

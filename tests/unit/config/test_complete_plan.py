@@ -23,6 +23,7 @@ from support.certificates import self_signed
 GROUPS = yaml.safe_load(Path(__file__).with_name("plan_keys.yaml").read_text())
 SAME_KEYS = {"AppAlerts": "Alerts", **dict.fromkeys(("Class", "Service", "Task", "Stage"), "Unit")}
 NOT_IN_A_SPEC = {
+    "Platform.version": "has no effect",
     "Platform.app": "selects the app that is compared",
     "Unit.nodes": "is part of a replicated service's definition; see test_setting_changes.py",
 }

@@ -18,7 +18,7 @@ SAVED = {
     "with line ends of Windows": f"version: 2\nplatform: plant-7\n{UNITS}".replace("\n", "\r\n"),
     "with line ends of old Macs": f"version: 2\nplatform: plant-7\n{UNITS}".replace("\n", "\r"),
     "indented": "  platform: plant-7\n  tasks:\n    greet: {command: [echo, hello]}\n",
-    "as JSON": '{\n  "version": 1,\n  "platform": "plant-7",\n  "tasks": {"greet": {"command": ["echo", "hello"]}}\n}',
+    "as JSON": '{\n  "version": 2,\n  "platform": "plant-7",\n  "tasks": {"greet": {"command": ["echo", "hello"]}}\n}',
     "as JSON in a line": '{"tasks": {"platform": {"command": ["echo"]}}, "platform": "plant-7"}',
     "in quotes": f"'platform' : \"plant-7\"\n{UNITS}",
     "in the next line": f"platform:\n  plant-7\n{UNITS}",

@@ -118,7 +118,7 @@ def test_a_new_connector_needs_only_its_own_package(tmp_path: Path) -> None:
     (tmp_path / "connectors/x7").mkdir(parents=True)
     (tmp_path / "connectors/x7/declaration.py").write_text(NEW_DECLARATION)
     for name, target in (("old", "x7+file:out"), ("new", "x7+file:./out?block=1")):
-        config = {"version": 1, "platform": "p", "topics": {"t": {}}, "stages": {name: {"from": "t", "to": target}}}
+        config = {"platform": "p", "topics": {"t": {}}, "stages": {name: {"from": "t", "to": target}}}
         (tmp_path / f"{name}.yaml").write_text(json.dumps(config))
     facts = run(tmp_path, USE_NEW_CONNECTOR, ROOT / "scripts")
     reference = facts.pop("reference")

@@ -134,7 +134,7 @@ def test_a_column_that_became_text_has_the_spelling_of_doubles(history, monkeypa
     monkeypatch.undo()  # merge in a child process
     history.storage.stores_decimals = True
     history.archive(row("a", 0.1, v=1.5), row("a", 0.2, v=1.25))
-    history.archive(row("a", 1, v="auto"))
+    history.archive(row("a", 1, v="auto", types={"v": "text"}))
     history.maintain(DECIMALS)
     assert stored_types(history) == ["decimal128(15, 2)"]
     assert query(history, "select v from t order by time")[1] == [("1.5",), ("1.25",), ("auto",)]

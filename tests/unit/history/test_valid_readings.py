@@ -326,7 +326,7 @@ def test_states_survive_changes_of_type_and_are_bounded(history, monkeypatch):
 def test_states_keep_each_type_of_a_column_and_end_after_400_days(history):
     history.archive(row("ancient", -500, v=1), row("a", 0, v=1))
     history.archive(row("b", 1, v=1.5))
-    history.archive(row("c", 2, v="text"))
+    history.archive(row("c", 2, v="text", types={"v": "text"}))
     history.maintain("retention=10d")
     history.archive(row("d", 3, v="text"))
     history.load(row("e", 2.5, w=1))

@@ -248,7 +248,9 @@ def read_only(plant: Plant, monkeypatch: pytest.MonkeyPatch) -> Plant:
 def test_a_fresh_server_needs_no_options(read_only: Plant) -> None:
     plant = read_only
     script = (EXAMPLES.parent / "boot.sh").read_text()
-    placeholder = "version: 2" + script.partition("printf 'version: 2")[2].partition("'")[0].replace("\\n", "\n")
+    placeholder = "platform: headworks" + script.partition("printf 'platform: headworks")[2].partition("'")[0].replace(
+        "\\n", "\n"
+    )
     (plant.live / "platform.yaml").write_text(placeholder)
     (plant.home / "runtime/platform").write_text("headworks")
     with pytest.raises(Refused, match="is named headworks"):

@@ -25,11 +25,11 @@ PLAIN = "Name,Register,Type"
 KEPWARE = "Tag Name,Address,Data Type,Respect Data Type,Scaling,Raw Low,Raw High,Scaled Low,Scaled High,Negate Value\n"
 
 
-def load(directory: Path, content: str | bytes, options: str = "", stage: str = REGISTERS, version: int = 2) -> Any:
+def load(directory: Path, content: str | bytes, options: str = "", stage: str = REGISTERS) -> Any:
     """The rows, and the text of the warnings."""
     kind = "csv" if isinstance(content, str) else "xlsx"
     (directory / "list").write_bytes(content.encode() if isinstance(content, str) else content)
-    text = f'version: {version}\nplatform: p\nstages:\n  s: {{{stage}: "{kind}:list?{options}", to: out}}\n'
+    text = f'platform: p\nstages:\n  s: {{{stage}: "{kind}:list?{options}", to: out}}\n'
     loaded = loaded_from(directory, text)
     spec = loaded.spec.units["main/s"].stage
     return unpack(spec.tags or spec.devices), "\n".join(f"{item.message}; {item.hint}" for item in loaded.warnings)
@@ -129,7 +129,7 @@ def test_unambiguous_notations_need_no_options(tmp_path: Path, content: str, exp
 def test_ambiguous_lists_need_an_option(
     tmp_path: Path, content: str, message: str, options: str, expected: str
 ) -> None:
-    assert message in errors(tmp_path, content, version=1)
+    assert message in errors(tmp_path, content)
     assert registers(tmp_path, content, options) == expected
 
 
@@ -179,13 +179,6 @@ def test_factors_in_units_become_scales(tmp_path: Path) -> None:
     assert not warnings
 
 
-@pytest.mark.parametrize("unit", ["V/10", "V x10", "4-20mA"])
-def test_version_1_keeps_numbers_in_units_with_a_warning(tmp_path: Path, unit: str) -> None:
-    rows, warnings = load(tmp_path, f"{NATIVE}unit\nv,input,1,int16,{unit}", version=1)
-    assert rows == [{"name": "v", "register": "input 1 int16", "unit": unit}]
-    assert unit in warnings
-
-
 @pytest.mark.parametrize(
     ("cells", "number_format", "expected"),
     [
@@ -210,7 +203,7 @@ def test_empty_cells_can_repeat_the_value_above(tmp_path: Path) -> None:
     assert load(tmp_path, content, "table=holding&blanks=default") == (rows, "")
     assert registers(tmp_path, content, "blanks=above&skip=2") == "input 0 uint16 unit=2"
     hosts = "Name,IP,Slave ID\na,one,2\nb,two,"
-    assert "blanks=above" in load(tmp_path, hosts, stage=HOSTS, version=1)[1]
+    assert "blanks=above" in errors(tmp_path, hosts, stage=HOSTS)
     assert load(tmp_path, hosts, "blanks=above", HOSTS)[0][1]["unit_id"] == "2"
 
 
@@ -226,11 +219,10 @@ def test_unit_ids_under_a_hexadecimal_title(tmp_path: Path, cell: str, expected:
     assert load(tmp_path, content, "map=slave_id_hex:unit_id", HOSTS)[0][0]["unit_id"] == expected
 
 
-def test_host_columns_about_decoding_get_a_warning(tmp_path: Path) -> None:
+def test_host_columns_about_decoding_are_refused(tmp_path: Path) -> None:
     content = "Name,IP,Word order,Multiplier\na,one,CDAB,40"
-    rows, warnings = load(tmp_path, content, stage=HOSTS, version=1)
-    assert warnings.count("is not applied") == 2
-    assert load(tmp_path, content, "map=word_order:other,multiplier:other", HOSTS) == (rows, "")
+    assert "is not applied" in errors(tmp_path, content, stage=HOSTS)
+    assert load(tmp_path, content, "map=word_order:other,multiplier:other", HOSTS)[1] == ""
 
 
 def test_the_sheet_name_must_match_the_table(tmp_path: Path) -> None:
@@ -278,27 +270,17 @@ def test_other_protocols_share_the_titles(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("content", "kept", "message"),
+    ("content", "message"),
     [
-        (NATIVE + "offset\nv,input,0x64,int16,100", "input 0x64 int16 +100", "could hold addresses"),
-        (NATIVE + "scale\nv,input,1,int16,-1", "input 1 int16 * -1", "powers of ten"),
-        (NATIVE + "scale\nv,input,1,int16,0", "input 1 int16 * 0", "a scale of 0"),
-        (NATIVE + "scale (÷)\nv,input,1,int16,10", "input 1 int16 * 10", "map=scale:divisor"),
-        (NATIVE + "gain\nv,input,1,int16,10", "input 1 int16", "map=gain:divisor"),
+        (NATIVE + "offset\nv,input,0x64,int16,100", "could hold addresses"),
+        (NATIVE + "scale\nv,input,1,int16,-1", "powers of ten"),
+        (NATIVE + "scale\nv,input,1,int16,0", "a scale of 0"),
+        (NATIVE + "scale (÷)\nv,input,1,int16,10", "map=scale:divisor"),
+        (NATIVE + "gain\nv,input,1,int16,10", "map=gain:divisor"),
     ],
 )
-def test_version_1_keeps_released_results_with_a_warning(tmp_path: Path, content: str, kept: str, message: str) -> None:
-    (row,), warnings = load(tmp_path, content, version=1)
-    assert row == {"name": "v", "register": kept, "unit": None}
-    assert message in warnings
+def test_doubtful_scales_and_offsets_are_refused(tmp_path: Path, content: str, message: str) -> None:
     assert message in errors(tmp_path, content)
-
-
-def test_version_1_warns_only_of_a_different_reading(tmp_path: Path) -> None:
-    content = NATIVE + "scale\nv,input,1,int16,10"
-    assert load(tmp_path, content, version=1) == (load(tmp_path, content)[0], "")
-    _, warnings = load(tmp_path, content.replace("scale", "multiplier"), version=1)
-    assert "`register: input 1 int16` becomes `register: input 1 int16 * 10`" in warnings
 
 
 @pytest.mark.parametrize(("title", "setting"), [("modbus_id", "unit_id"), ("drop", "unit_id"), ("tcp_port", "port")])
@@ -306,15 +288,13 @@ def test_host_columns_that_resemble_settings_need_a_mapping(tmp_path: Path, titl
     content = f"name,host,{title}\nm1,gateway,7"
     mapping = f"map={title}:{setting}"
     assert mapping in errors(tmp_path, content, stage=HOSTS)
-    rows, warnings = load(tmp_path, content, stage=HOSTS, version=1)
-    assert mapping in warnings
-    assert load(tmp_path, content, f"map={title}:other", HOSTS) == (rows, "")
-    assert load(tmp_path, content, mapping, HOSTS, 1) == ([{"name": "m1", "host": "gateway", setting: "7"}], "")
+    assert load(tmp_path, content, f"map={title}:other", HOSTS) == ([{"name": "m1", "host": "gateway", title: "7"}], "")
+    assert load(tmp_path, content, mapping, HOSTS) == ([{"name": "m1", "host": "gateway", setting: "7"}], "")
 
 
 @pytest.mark.parametrize("value", ["#N/A", "#REF!", "#DIV/0!", "#NAME?", "#NV", "Err:502"])
-def test_error_values_are_rejected_in_version_1(tmp_path: Path, value: str) -> None:
-    assert f"error {value} (line 2" in errors(tmp_path, f"{NATIVE}scale\nv,input,1,int16,{value}", version=1)
+def test_error_values_are_rejected(tmp_path: Path, value: str) -> None:
+    assert f"error {value} (line 2" in errors(tmp_path, f"{NATIVE}scale\nv,input,1,int16,{value}")
 
 
 def test_all_errors_are_reported_grouped_and_bounded(tmp_path: Path) -> None:

@@ -25,11 +25,6 @@ def test_integer_division_is_the_same_everywhere(expression: str, expected: str)
     assert set(results()[expression]) == {expected}
 
 
-def test_the_version_changes_nothing_but_division() -> None:
-    changed = [expression for expression, texts in results().items() if texts.version_1 != texts.version_2]
-    assert changed and all(" / " in expression for expression in changed)
-
-
 def test_each_expression_is_valid_in_some_engine() -> None:
     assert not [expression for expression, texts in results().items() if set(texts) == {ERROR}]
 

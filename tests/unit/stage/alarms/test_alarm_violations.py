@@ -139,12 +139,10 @@ def test_an_optional_limit_raises_no_warning():
         ("c is null", {"other": 1}, "c is null"),
     ],
 )
-def test_only_version_2_replaces_the_record_in_the_text(when, value, summary):
-    old, new = Rule(when=when), Rule(2, when=when)
-    old.send(value)
-    new.send(value)
-    assert old.violations()[0].text == f"p has {when}: {json.dumps(value)}"
-    assert old.violations()[0].headline == new.violations()[0].text == f"p: {summary}"
+def test_a_rule_without_a_message_describes_the_violation(when, value, summary):
+    rule = Rule(when=when)
+    rule.send(value)
+    assert rule.violations()[0].text == f"p: {summary}"
 
 
 def test_a_changed_rule_ends_its_violations_and_keeps_the_unreported_ones():
