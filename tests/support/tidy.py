@@ -23,6 +23,7 @@ VAGUE_TYPES = {*VAGUE, "base", "abstract"}  # "base" is allowed in functions, wh
 DRIVERS: dict[str, str | tuple[str, ...]] = {
     "sqlite3": (
         "src/headworks/store/sqlite/",
+        "src/headworks/migrations/store_tables.py",
         "src/headworks/host/smoke_tests/database.py",
         "src/headworks/records/sql/record_query.py",
         "src/headworks/records/sql/coverage.py",

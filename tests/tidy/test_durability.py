@@ -57,7 +57,7 @@ UNSYNCED = {
     "logs and histories, which may lose their newest lines": (
         "cli/session_prompt.py:prompt", "host/output/files.py:prepare", "host/releases/build_commands.py:*",
         "system/cleanup/housekeeping.py:rotate_logs", "system/proxy/traffic.py:read",
-        "operations/self_update/older_command.py:_write_to_stderr", "*/output_pipe.py:open_for_appending",
+        "*/output_pipe.py:open_for_appending",
     ),
     "the caller syncs the finished file or tree": (
         "operations/plugin_packages.py:_install", "operations/self_update/environment.py:_install",

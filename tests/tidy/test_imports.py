@@ -43,7 +43,7 @@ ENTRY_POINTS = {
     "headworks/host/import_shim.py": "units with another Python import it",
     "headworks/nodes/run_nginx.py": "boot starts it",
     "headworks/nodes/topic_link.py": "boot starts it",
-    "headworks/operations/self_update/older_command.py": "the test start of an update runs it",
+    "headworks/operations/self_update/update_path.py": "the test start of an update runs it",
     "headworks/operations/hosted_store/dump.py": "the etcd and zookeeper recipes start it",
     "headworks/operations/services/member.py": "the system process starts it",
     "headworks/system/proxy/acme_order.py": "the system process starts it",

@@ -3,7 +3,7 @@
     declaration.py   the types with which a connector declares itself; start here
     registry.py      discovers the declarations, and parses addresses; `topics.py` has the default scheme
     discovery.py     the contents of a device, for `hw init --from`
-    versions.py      the release that a stage's schemes and options require
+    stage_ends.py    the connectors of a stage whose addresses are not expanded yet
     lookups.py       the addresses of lookup tables
     claims.py        the positions in a target, and their owner
     lists/           the `hosts` and `tags` of a stage

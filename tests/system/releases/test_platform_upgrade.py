@@ -194,7 +194,7 @@ def test_a_version_that_crashes_after_starting_is_rolled_back(platform: Upgraded
         ("0.6.0", "current", ""),
         ("0.8.1", "rolled back", "out of ideas"),
     ]
-    assert platform.store_format() == (3 if platform.is_real else FORMAT)
+    assert platform.store_format() == (7 if platform.is_real else FORMAT)
 
 
 def test_a_good_version_passes_its_trial(platform: Upgraded) -> None:

@@ -9,13 +9,9 @@ from pkgutil import resolve_name
 from typing import Any
 
 import pytest
-from headworks.connector_api.versions import used_features
-from headworks.model.compatibility import UsedSetting
 
 from headworks.config import load
 from headworks.connector_api.registry import DECLARATIONS, EXTRAS, SOURCES, TARGETS, connectors_of
-from headworks.model.home_format import FORMATS
-from headworks.model.stage.specs import StageSpec
 from support.tidy import ROOT
 
 PACKAGES = [Path(str(module.__file__)).parent for module in DECLARATIONS]
@@ -126,23 +122,6 @@ def test_a_new_connector_needs_only_its_own_package(tmp_path: Path) -> None:
     assert facts == {
         "warnings": ["small blocks are slow"],
         "extras": {"x7": False},
-        "formats": [FORMATS["0.4.0"], FORMATS["0.5.0"]],
         "paths": ["out"],
         "rename": "renamed_stage",
     }
-
-
-@pytest.mark.parametrize(
-    ("source", "target", "features"),
-    [
-        ("t", "parquet:a/?merge=daily", {"the target option merge"}),
-        ("t", "parquet:s3://k:s@b/?region=r&retention=1d", {"the target option retention"}),
-        ("t", "postgres://db/p?table=t&retention=1d", {"the target option retention"}),
-        ("t", "${secret:db}?table=t&retention=1d", {"the target option retention"}),
-        ("t", "https://api/?retention=1d", set()),
-        ("opc.tcp://plc?sample=1s&subtree=i=85", "t", {"the OPC UA option sample", "the OPC UA option subtree"}),
-        ("opc.tcp://plc?every=1s", "t?every=1s", set()),
-    ],
-)
-def test_released_options_require_their_release(source: str, target: str, features: set[str]) -> None:
-    assert set(used_features(StageSpec(source, (target,)))) == {UsedSetting(name, "0.4.0") for name in features}

@@ -215,7 +215,8 @@ def test_a_load_without_any_known_field_is_reported(history):
 
 def test_a_retype_repairs_a_column_that_became_a_string(history):
     history.archive(row("a", 1, t=9.5), row("b", 1, t=1))
-    history.archive(row("a", 2, t="OVER"), row("a", 3, t=100), row("a", 3.5, t=2.5))
+    history.archive(row("a", 2, t="OVER", types={"t": "text"}))
+    history.archive(row("a", 3, t=100), row("a", 3.5, t=2.5))
     assert "mixed" in history.change(Delete(keys("b"))).warnings[0]
     history.change(Retype({"t": "float"}))
     history.archive(row("a", 4, t=7))

@@ -1,26 +1,18 @@
-"""The digest of a run's settings stays stable when later versions add unit fields."""
+"""The settings whose change restarts a unit. `test_new_settings.py` pins the digests."""
 
 import msgspec
 
 from headworks.config import plan
 from headworks.model.cluster.placement import NodeChoice
-from headworks.model.digests import config_digest, run_digest
+from headworks.model.digests import run_digest
 from headworks.model.specs import PlatformSpec, UnitSpec
 
 
-def test_the_run_digest_of_an_older_version_is_stable() -> None:
-    """Otherwise an update would restart every service."""
+def test_the_directory_of_a_release_counts_but_the_placement_does_not() -> None:
     unit = UnitSpec("main", "web", "service", ("sleep", "86400"), "/srv/web", env={"A": "1"})
-    assert run_digest(unit) == "e003811c7bd5f801"
     assert run_digest(msgspec.structs.replace(unit, release="/srv/releases/2")) != run_digest(unit)
     elsewhere = msgspec.structs.replace(unit, node=NodeChoice(), exclusive=True, lease_s=6.0, here=(2,))
     assert run_digest(elsewhere) == run_digest(unit), "where its siblings run is no reason for a restart"
-
-
-def test_the_digest_is_stable_without_newer_settings() -> None:
-    """Otherwise an update would report a changed file."""
-    unit = UnitSpec("main", "web", "service", ("sleep", "86400"), "/srv/web", env={"A": "1"})
-    assert config_digest(_platform(unit)) == "3ec3e81fe94bd5646bd8b77b3259ecba"
 
 
 def test_a_release_restarts_only_changed_units() -> None:

@@ -551,7 +551,7 @@ def _warn(cli: CliContext, response: NodeList | Fleet) -> None:
     if response["warning"]:
         cli.message(response["warning"], "yellow")
     for node in response["nodes"]:
-        if reason := node["refuses"]:
+        if reason := node.get("refuses"):
             text = f"{node['name']} is ignoring the cluster store and keeps its current units: {reason}"
             cli.message(f"{text}; run `hw node accept {node['name']}` to accept the store", "yellow")
 

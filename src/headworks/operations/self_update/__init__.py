@@ -8,7 +8,7 @@
 
 `bundle_installer.py` installs a bundle into the directory that `installation.py` describes.
 
-`upgrade_notes.py` and `older_command.py` report the units that an update affects.
+`update_path.py` refuses platforms that are too old, and `upgrade_notes.py` reports the units that an update affects.
 
 `host/launcher.py` selects the version to run, and `system/cluster/fleet/version_convergence.py` finds nodes that lag
 behind.

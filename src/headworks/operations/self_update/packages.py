@@ -135,18 +135,16 @@ def link_packages(known: Mapping[str, metadata.Distribution], environment: Path,
 def link_package(package: metadata.Distribution, environment: Path, packages: Path) -> None:
     """Link the files of a package. An incomplete package is left for pip to install."""
     listed = list(csv.reader((package.read_text("RECORD") or "").splitlines()))  # since 3.12 `files` hides missing ones
-    if any(was_emptied(Path(str(package.locate_file(row[0]))), row) for row in listed if row):
-        return
-    files = [(Path(str(package.locate_file(row[0]))), row[0]) for row in listed if row]
-    if any(not source.exists() for source, name in files if not name.endswith(".pyc")):
-        return
-    for source, name in files:
-        if not name.startswith(".."):
-            target = packages / name
-        elif source.parent.name == SCRIPTS:
-            target = environment / SCRIPTS / source.name
-        else:
-            continue  # manual pages and the like
+    links: list[tuple[Path, Path]] = []
+    for row in filter(None, listed):
+        name, source = row[0], Path(str(package.locate_file(row[0])))
+        is_outside = name.startswith("..")
+        if is_outside and source.parent.name != SCRIPTS:
+            continue  # headers and manual pages, which an earlier update has left out too
+        if was_emptied(source, row) or not (source.exists() or name.endswith(".pyc")):
+            return
+        links.append((source, environment / SCRIPTS / source.name if is_outside else packages / name))
+    for source, target in links:
         with suppress(FileExistsError, FileNotFoundError):
             target.parent.mkdir(parents=True, exist_ok=True)
             try:

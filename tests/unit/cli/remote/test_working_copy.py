@@ -248,9 +248,8 @@ def read_only(plant: Plant, monkeypatch: pytest.MonkeyPatch) -> Plant:
 def test_a_fresh_server_needs_no_options(read_only: Plant) -> None:
     plant = read_only
     script = (EXAMPLES.parent / "boot.sh").read_text()
-    placeholder = "platform: headworks" + script.partition("printf 'platform: headworks")[2].partition("'")[0].replace(
-        "\\n", "\n"
-    )
+    start = "platform: headworks"
+    placeholder = start + script.partition(f"printf '{start}")[2].partition("'")[0].replace("\\n", "\n")
     (plant.live / "platform.yaml").write_text(placeholder)
     (plant.home / "runtime/platform").write_text("headworks")
     with pytest.raises(Refused, match="is named headworks"):

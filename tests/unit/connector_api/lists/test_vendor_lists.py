@@ -203,7 +203,7 @@ def test_empty_cells_can_repeat_the_value_above(tmp_path: Path) -> None:
     assert load(tmp_path, content, "table=holding&blanks=default") == (rows, "")
     assert registers(tmp_path, content, "blanks=above&skip=2") == "input 0 uint16 unit=2"
     hosts = "Name,IP,Slave ID\na,one,2\nb,two,"
-    assert "blanks=above" in errors(tmp_path, hosts, stage=HOSTS)
+    assert "blanks=above" in load(tmp_path, hosts, stage=HOSTS)[1]
     assert load(tmp_path, hosts, "blanks=above", HOSTS)[0][1]["unit_id"] == "2"
 
 
@@ -219,9 +219,9 @@ def test_unit_ids_under_a_hexadecimal_title(tmp_path: Path, cell: str, expected:
     assert load(tmp_path, content, "map=slave_id_hex:unit_id", HOSTS)[0][0]["unit_id"] == expected
 
 
-def test_host_columns_about_decoding_are_refused(tmp_path: Path) -> None:
+def test_host_columns_about_decoding_get_a_warning(tmp_path: Path) -> None:
     content = "Name,IP,Word order,Multiplier\na,one,CDAB,40"
-    assert "is not applied" in errors(tmp_path, content, stage=HOSTS)
+    assert load(tmp_path, content, stage=HOSTS)[1].count("is not applied") == 2
     assert load(tmp_path, content, "map=word_order:other,multiplier:other", HOSTS)[1] == ""
 
 
@@ -288,7 +288,7 @@ def test_host_columns_that_resemble_settings_need_a_mapping(tmp_path: Path, titl
     content = f"name,host,{title}\nm1,gateway,7"
     mapping = f"map={title}:{setting}"
     assert mapping in errors(tmp_path, content, stage=HOSTS)
-    assert load(tmp_path, content, f"map={title}:other", HOSTS) == ([{"name": "m1", "host": "gateway", title: "7"}], "")
+    assert load(tmp_path, content, f"map={title}:other", HOSTS) == ([{"name": "m1", "host": "gateway", title: 7}], "")
     assert load(tmp_path, content, mapping, HOSTS) == ([{"name": "m1", "host": "gateway", setting: "7"}], "")
 
 

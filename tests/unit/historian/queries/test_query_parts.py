@@ -227,4 +227,4 @@ def test_queries_with_omitted_columns_have_complete_results(home: Path, monkeypa
     with pytest.raises(Refused) as refusal:
         query("select a, celsios from t")
     assert "celsius" in refusal.value.hint and len(printed) == 1
-    assert query("select sum(b), max(celsius_text) from t") == ([("3", "hot")], set()) and len(printed) == 2
+    assert query("select sum(b), max(celsius_text) from t") == ([("3", "hot")], set()) and len(printed) == 1

@@ -16,9 +16,8 @@ from headworks.historian.queries import engine
 from headworks.historian.queries.scan import Scan
 from headworks.historian.queries.tables import TableCatalog
 from headworks.operations.platform_zone import PlatformZone
-from headworks.operations.times import instant
 
-BERLIN, IGNORED = PlatformZone("Europe/Berlin"), PlatformZone("Europe/Berlin", 1)
+BERLIN = PlatformZone("Europe/Berlin")
 TIMES = [datetime(2025, 12, 31, tzinfo=UTC) + timedelta(minutes=30 * step) for step in range(48 * 367)]
 Query = Callable[..., tuple[list[Any], list[str]]]
 
@@ -91,47 +90,9 @@ def test_printed_times_are_local_and_unambiguous(query: Query) -> None:
     assert {"2026-10-25 02:30:00+02", "2026-10-25 02:30:00+01"} <= {*texts}
 
 
-@pytest.mark.parametrize(
-    "sql",
-    [
-        "select time::date from t",
-        "select date_trunc('month', r.time) from t r",
-        "select extract(hour from time) from t",
-        "select strftime(max(time), '%d') from t",
-        "select time_bucket('1 day', time) from t",
-        "select v from t where time >= '2026-05-01'",
-        "select v from t where time between date '2026-05-01' and now()",
-        "select v from t where time < timestamptz '2026-05-01 08:00'",
-        "select v from t where day = current_date",
-        "with renamed as (select time as moment from t) select moment::date from renamed",
-    ],
-)
-def test_version_1_stays_in_utc_and_warns(query: Query, sql: str) -> None:
-    rows, warnings = query(sql, IGNORED)
-    assert query(sql, PlatformZone()) == (rows, [])
-    assert len(warnings) == 1 and "in UTC, not in Europe/Berlin" in warnings[0]
-
-
-@pytest.mark.parametrize(
-    "sql",
-    [
-        "select *, time::varchar, epoch(time) from t where v > 0 limit 1",
-        "select max(date_trunc('hour', time)), max(time_bucket('5 minutes', time)) from t",
-        "select max((time at time zone 'Europe/Berlin')::date) from t",
-        "select max(time_bucket('1 day', time, 'Europe/Berlin')) from t",
-        "select count(*) from t where time > '2026-05-01 00:00:00+02' and time > now() - interval 1 hour",
-        "select max(month(day)) from t where day > '2026-05-01' and v in (select 1)",
-    ],
-)
-def test_version_1_is_silent_if_the_zone_does_not_matter(query: Query, sql: str) -> None:
-    assert not query(sql, IGNORED)[1]
-
-
 def test_the_zone_applies_to_the_restricted_queries_of_ssh_users(query: Query) -> None:
     sql = "select min(time_bucket('1 day', time)) from t"
     assert query(sql, BERLIN, lambda _: None) == ([("2025-12-31 00:00:00+01",)], [])
-    rows, warnings = query(sql, IGNORED, lambda _: None)
-    assert rows == [("2025-12-31 00:00:00+00",)] and len(warnings) == 1
 
 
 def test_a_zone_that_duckdb_lacks_is_refused(query: Query) -> None:
@@ -151,10 +112,8 @@ def test_a_zone_that_duckdb_lacks_is_refused(query: Query) -> None:
     ],
 )
 def test_the_time_of_an_option_is_in_the_zone(text: str, expected: str) -> None:
-    now, warnings = datetime.fromisoformat("2026-03-29T22:30Z").timestamp(), []
-    assert BERLIN.instant(text, now, warnings.append) == datetime.fromisoformat(expected).timestamp() and not warnings
-    assert PlatformZone("Pacific/Chatham").instant(text, now, warnings.append) == instant(text, now)
-    assert len(warnings) == (not text.endswith(("Z", "h")))
+    now = datetime.fromisoformat("2026-03-29T22:30Z").timestamp()
+    assert BERLIN.instant(text, now) == datetime.fromisoformat(expected).timestamp()
 
 
 @pytest.mark.parametrize("zone", ["Europe/Berlin", "America/New_York", "Asia/Kolkata"])

@@ -13,8 +13,8 @@ from sql_differences import ERROR, results
         *[("9007199254740993 / 1", "9007199254740992"), ("n / 2 // 2", "1.75")],
     ],
 )
-def test_version_2_divides_like_a_query(expression: str, expected: str) -> None:
-    assert results()[expression].version_2 == results()[expression].query == expected
+def test_a_stage_divides_like_a_query(expression: str, expected: str) -> None:
+    assert results()[expression].stage == results()[expression].query == expected
 
 
 @pytest.mark.parametrize(
@@ -31,5 +31,5 @@ def test_each_expression_is_valid_in_some_engine() -> None:
 
 def test_the_manual_lists_the_current_differences() -> None:
     page = (ROOT / "docs/pipelines/sql.md").read_text(encoding="utf-8")
-    assert "| `cast(x as integer)` | `2` | `2` | `3` |" in page
+    assert "| `cast(x as integer)` | `2` | `3` |" in page
     assert page == with_current_tables(page), "run scripts/generate.py"

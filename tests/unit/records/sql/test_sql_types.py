@@ -46,7 +46,7 @@ def notations(record: Record) -> dict[str, str]:
     ("expression", "text", "declared"),
     [
         ("kwh / 1000", "0.9", "float64"),
-        ("id / 2", "3", None),
+        ("id // 2", "3", None),
         ("r.ID", "7", "int32"),
         ('"n"', LONG, "decimal"),
         ("coalesce(n, 0)", LONG, "decimal"),
@@ -129,7 +129,6 @@ def test_computed_fields_do_not_revive_a_tombstone() -> None:
         ("datetime(tz) > '2024-03-31T00:00Z'", "both sides", "datetime(tz) > datetime('2024-03-31T00:00Z')"),
         ("note * 2", "non-numeric", "typeof(note) = 'real' and note * 2"),
         ("n + 1", "double precision", "price + 1"),
-        ("w / 1000", "integer division", "1.0 * w / 1000"),
     ],
 )
 def test_values_that_sqlite_misinterprets_cause_a_warning(suspicious: str, warning: str, corrected: str) -> None:
