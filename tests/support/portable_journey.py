@@ -31,7 +31,7 @@ topics:
   raw: {}
   converted: {}
 stages:
-  convert: {from: raw, to: converted, sql: select tenths / 10 as celsius from records}
+  convert: {from: raw, to: converted, sql: select tenths // 10 as celsius from records}
 alerts:
   to: RECEIVER/alerts
   after: 1s

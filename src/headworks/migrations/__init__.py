@@ -7,6 +7,7 @@ The system process runs these when it opens a home, which includes a restored on
     state.py           the state in the store, to format 9
     specs.py           its specs, and queries.py their SQL
     app_files.py       the files of a stored release, in memory, when it is loaded again
+    older_command.py   the specs that the previous release's `hw` sends
     notes.py           what an update changes for a platform
 
 Archives, topics and positions in other databases are never rewritten, so their readers accept every released format.

@@ -1,6 +1,6 @@
 """A home of 0.6.0 (9fc39e59) whose files have no `version`, its backup and its signed releases keep their results.
 
-Each of these would have another result with `version: 2`:
+Each of these would have another result if its file were applied again:
 
 * `rate`, `total` and the rule `scrap` divide integers with `/`, so 20 / 100 is 0. `total` keeps a sum in its state.
 * `ovens` is held. Its register list has a column `Multiplier`, which does not apply.
@@ -18,16 +18,19 @@ All lists were saved as Windows-1252, and `ovens` does not declare that either. 
 The stages run without their files being applied again: they do not depend on the original directory, and reach their
 devices through a link in `${data_dir}`. Only the rule `scrap` cannot start.
 
-`expected.json` has the responses of 0.6.0. Nothing in the home expires.
+`expected.json` has the responses of 0.6.0, whose queries ignored the platform's zone. Nothing in the home expires.
 """
 
 import json
 import os
+import re
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import datetime
 from pathlib import Path
 from typing import Any
+from zoneinfo import ZoneInfo
 
 import msgspec
 import pytest
@@ -76,7 +79,7 @@ def test_the_backup_restores_whole_and_keeps_its_results(here: Site) -> None:
     check_release(here, "1.1")
 
 
-def test_a_signed_release_is_verified_and_deployed() -> None:
+def test_a_signed_release_is_verified_and_deployed_with_the_current_division() -> None:
     with site() as here:
         here.up("topics: {counts: {}, yields: {}, dryers: {}}")
         (here.home / "modules").mkdir(exist_ok=True)
@@ -92,16 +95,21 @@ def test_a_signed_release_is_verified_and_deployed() -> None:
             check_next_poll(here, "dryers", after=0)
         (deployed,) = response(here, "releases", "quality")["releases"]
         assert "signed by anna@example.org" in deployed["source"]
-        check_release(here, "1.1")
+        check_release(here, "1.1", {"yield": 0.8, "boxes": 100 / 7})
 
 
 def check_contents(here: Site) -> None:
     here.hw("up", "-d", folder=here.root).good()
     spec = msgspec.convert(Client(here.home).config()["spec"], PlatformSpec)
     assert config_digest(spec) == spec.digest
-    assert_responses_kept(here, EXPECTED)
+    assert_responses_kept(here, json.loads(re.sub(r"[\d-]{10} [\d:.]+\+00", in_zone, json.dumps(EXPECTED))))
     if 0 in os.sched_getaffinity(0):
         assert os.sched_getaffinity(here.until("keeper", "ready")["pid"]) == {0}
+
+
+def in_zone(utc: re.Match[str]) -> str:
+    local = datetime.fromisoformat(utc[0]).astimezone(ZoneInfo("Europe/Berlin"))
+    return f"{local:%F %H}{utc[0][13:-3]}{local:%z}"[:-2]
 
 
 def check_division(here: Site) -> None:
@@ -140,10 +148,13 @@ def check_next_poll(here: Site, topic: str, *, after: int) -> None:
     assert wait_for(units, f"the device of {topic}") == ["°C"]
 
 
-def check_release(here: Site, release: str) -> None:
+def check_release(here: Site, release: str, result: dict[str, float] | None = None) -> None:
+    """By default, the result is the one that 0.6.0 computed."""
     before = len(values(broker(here), "yields"))
     produce(broker(here), "counts", [COUNTS])
-    assert wait_for(lambda: values(broker(here), "yields")[before:], f"a result of {release}") == [YIELDS[release]]
+    assert wait_for(lambda: values(broker(here), "yields")[before:], f"a result of {release}") == [
+        result or YIELDS[release]
+    ]
     registers = device_lists.unpack(stored_units(here)["quality/dryers"]["stage"]["tags"])
     assert [(row["name"], row["unit"]) for row in registers] == [("celsius", "°C")]
 

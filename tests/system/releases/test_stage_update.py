@@ -117,6 +117,7 @@ def test_stages_keep_their_results_through_a_failed_trial_and_an_update(tmp_path
         assert "it has format 9" in here.hw("rollback", "headworks").err
         assert_no_record_is_lost(here)
 
+        assert "this `hw` is too old" in here.hw("up", str(here.folder), "-d").err
         plan = current_hw(here, "plan").good().out
         assert "the division changes" in plan and "3 units unchanged" in plan
         (here.folder / "platform.yaml").write_text(f"platform: test\n{UNITS.replace(') / 2', ') // 2')}")

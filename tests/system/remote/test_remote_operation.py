@@ -179,12 +179,8 @@ def test_deployers_share_one_app(team: Team) -> None:
     assert "two" in bea.hw("deploy", ".", "--plan").good().out
     bea.hw("deploy", ".").good()
     assert bob.hw("deploy", ".").code == 7
-    assert "would fail with status 7" in bob.hw("deploy", ".", "--plan").good().err
-    stale = (bob.folder / "app.yaml").read_text()
-    bob.write("app.yaml", "version: 2\n" + stale.replace("version: 2\n", ""))
     planned = bob.hw("deploy", ".", "--plan")
     assert planned.code == 7 and "cannot be applied, because your checkout lacks" in planned.out
-    bob.write("app.yaml", stale)
     bob.run("tar", "czf", "../blog-3.tgz", "app.yaml").good()
     assert bob.hw("deploy", "../blog-3.tgz").code == 7
     bob.hw("deploy", "../blog-3.tgz", "--overwrite").good()
@@ -220,9 +216,8 @@ def test_rollback_and_restore_keep_the_files_of_units() -> None:
         assert "remove  pump.sh" in ann.hw("apply").good().out
         ann.hw("rollback", "main").good()
         assert (server / "pump.sh").read_text() == PUMP
-        planned = ann.hw("plan").good()
-        assert "cannot be applied, because this version was rolled back" in planned.out
-        assert "with `version: 2`, this command would fail with status 7" in planned.err
+        planned = ann.hw("plan")
+        assert planned.code == 7 and "cannot be applied, because this version was rolled back" in planned.out
         assert ann.hw("apply").code == 7
         ann.hw("down").good()
         assert ann.hw("up", ".", "-d").code == 7

@@ -1,4 +1,4 @@
-"""One platform before and after `version: 2`: a rule on a ratio, and the day of a record."""
+"""A file without `version`: a rule on a ratio, and the day of a record."""
 
 import json
 from datetime import datetime
@@ -10,7 +10,6 @@ from support.cli import Site, site
 from support.waiting import wait_for
 
 PLATFORM = """\
-version: %d
 platform: plant
 zone: Europe/Berlin
 topics: {parts: {}, daily: {retention: forever}}
@@ -29,26 +28,16 @@ def csv_rows(here: Site, sql: str, *options: str) -> list[str]:
     return here.hw("query", sql, "--csv", *options).good().out.splitlines()[1:]
 
 
-def test_version_2_keeps_remainders_and_uses_the_zone() -> None:
+def test_a_division_keeps_its_remainder_and_queries_use_the_zone() -> None:
     with site() as here:
         file = here.folder / "platform.yaml"
-        file.write_text(PLATFORM % 1)
+        file.write_text(PLATFORM)
         here.hw("up", str(here.folder), "--wait").good()
         with connect(str(read(here.home))) as client:
             times_ms = [round(datetime.fromisoformat(f"{day}T00:00+01").timestamp() * 1000) for day in DAYS]
             values = [json.dumps({"m3": m3}).encode() for m3 in DAYS.values()]
             records = [Record(b"k", value, (), time_ms) for value, time_ms in zip(values, times_ms, strict=True)]
             client.producer().append("daily", records, 0)
-        here.hw("topic", "produce", "parts", PARTS).good()
-
-        wait_for(lambda: "`scrap / total` dropped a remainder" in here.hw("status").out, "the advice")
-        assert not here.hw("status", "--strict", "--json").good().json["conditions"]
-        in_utc = here.hw("query", MONTHS % "daily", "--csv").good()
-        assert in_utc.out.splitlines()[1:] == ["2025-12-01,54", "2026-01-01,41"]
-        assert "in UTC, not in Europe/Berlin" in in_utc.err
-
-        file.write_text(PLATFORM % 2)
-        here.hw("apply", "--wait").good()
         here.hw("topic", "produce", "parts", PARTS).good()
         wait_for(lambda: "1 rule violation" in here.hw("status").out, "the alarm")
         assert not here.hw("status", "--json").json["stage_advice"]

@@ -21,6 +21,7 @@ from headworks.core.turn import Turn
 from headworks.errors import Refused
 from headworks.home import Layout
 from headworks.migrations.notes import notes
+from headworks.migrations.older_command import check_queries
 from headworks.migrations.state import ConvertedState
 from headworks.model.alarms.rules import RuleSpec
 from headworks.model.codec import decode_state
@@ -363,3 +364,19 @@ def test_triggers_on_the_summary_alert_of_a_list_are_reported(tmp_path: Path, ed
 
 def test_a_cluster_store_opens_with_the_options_that_an_earlier_release_stored() -> None:
     assert with_texts("etcd://h?cert=a.pem&cert_key=b.pem", {}) == "etcd://h?certificate=a.pem&key=b.pem"
+
+
+@pytest.mark.parametrize(
+    "spec",
+    [
+        stage_unit("select a / 2 from records"),
+        stage_unit("${file:/q.sql}"),
+        stage_unit(rule=RuleSpec("r", until="a / 2 > 1")),
+        TopicSchema("{}", convert={"1.0": "select a / 2 from records"}),
+    ],
+)
+def test_the_previous_command_cannot_change_a_division_unannounced(spec: Any) -> None:
+    check_queries(encoded(spec, edition=2))
+    check_queries(encoded([stage_unit("select a // 2, a / 2.0 from records"), PlatformSpec("p", {})]))
+    with pytest.raises(Refused, match="too old"):
+        check_queries(encoded(spec))

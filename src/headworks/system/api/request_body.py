@@ -13,6 +13,7 @@ from headworks.system.api.access.caller import grant_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http
 from headworks.system.unit_data.unit_data import CallingRun
+lazy from headworks.migrations.older_command import check_queries
 
 BODY_BYTES_MAX = 32 << 20
 BODY_S_MAX = 30.0
@@ -37,6 +38,15 @@ async def content(http: Http, bytes_max: int = BODY_BYTES_MAX) -> bytes:
 async def body_of[T](http: Http, shape: type[T], bytes_max: int = BODY_BYTES_MAX) -> T:
     """Read the request body and decode it as `shape`."""
     return read_as(shape, await content(http, bytes_max))
+
+
+async def specs_of[T](http: Http, shape: type[T], bytes_max: int) -> T:
+    """Like `body_of`, for a body with specs, which the `hw` of the previous release may have built."""
+    data = await content(http, bytes_max)
+    body = read_as(shape, data)
+    if b'"edition"' in data:
+        await asyncio.to_thread(check_queries, data)
+    return body
 
 
 def read_as[T](shape: type[T], data: bytes) -> T:

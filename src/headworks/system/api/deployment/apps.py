@@ -59,7 +59,7 @@ from headworks.system.api.deployment.config import BODY_BYTES_MAX
 from headworks.system.api.deployment.file_rollback import roll_back_files
 from headworks.system.api.deployment.release_plan import check_topic_ownership, plan_waves, release_settings
 from headworks.system.api.endpoints import Http, endpoint
-from headworks.system.api.request_body import body_of, caller_of, calling_node
+from headworks.system.api.request_body import body_of, caller_of, calling_node, specs_of
 from headworks.system.api.supervision.requests import committed, sanitize_text
 from headworks.system.cluster.peers import Question
 from headworks.system.processes.candidate_apps import candidates
@@ -233,7 +233,7 @@ def _newest_of_files(state: State, app: str) -> int:
 )
 async def add_release(context: ApiContext, http: Http) -> Upgrade:
     """Deploy a release whose files are already prepared."""
-    body, by = await body_of(http, Release, BODY_BYTES_MAX), await caller_of(http)
+    body, by = await specs_of(http, Release, BODY_BYTES_MAX), await caller_of(http)
     if body.app != http.path_params["app"]:
         raise Refused(f"cannot deploy {body.app} as {http.path_params['app']}", code="bad_release")
     await check_topic_ownership(context, grant_of(http), body.spec)

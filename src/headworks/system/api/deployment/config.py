@@ -19,7 +19,7 @@ from headworks.model.specs import PlatformSpec
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.events.recording import record_plan
-from headworks.system.api.request_body import body_of, caller_of, is_set
+from headworks.system.api.request_body import caller_of, is_set, specs_of
 from headworks.system.api.supervision.requests import committed
 from headworks.system.requests import validate
 from headworks.system.requests.new_config import NewConfig
@@ -70,7 +70,7 @@ class ConfigCheck(msgspec.Struct, frozen=True):
 @endpoint("POST", "/v1/config/check", role="admin", body=PlatformSpec)
 async def check(context: ApiContext, http: Http) -> ConfigCheck:
     """Check whether a file configuration can be applied, without applying it."""
-    spec = await body_of(http, PlatformSpec, BODY_BYTES_MAX)
+    spec = await specs_of(http, PlatformSpec, BODY_BYTES_MAX)
     state, limits = context.controller.state, context.store.limits
     try:
         await asyncio.to_thread(validate.check_config, state, spec, context.clock.now(), limits.value_bytes_max)
@@ -86,7 +86,7 @@ async def apply(context: ApiContext, http: Http) -> Config:
 
     The change is atomic. Deployed apps are not affected.
     """
-    body, by = await body_of(http, NewConfig, BODY_BYTES_MAX), await caller_of(http)
+    body, by = await specs_of(http, NewConfig, BODY_BYTES_MAX), await caller_of(http)
     spec = body.spec
     async with context.controller.applying:
         before = context.controller.state

@@ -20,7 +20,7 @@ from headworks.system.api.context import ApiContext
 from headworks.system.api.deployment.config import BODY_BYTES_MAX
 from headworks.system.api.deployment.release_plan import check_topic_ownership, release_settings
 from headworks.system.api.endpoints import Http, endpoint
-from headworks.system.api.request_body import body_of
+from headworks.system.api.request_body import specs_of
 from headworks.system.requests.validate import check_not_on_trial
 from headworks.system.requests.validate_release import check_transition
 
@@ -41,7 +41,7 @@ class AppPlan(msgspec.Struct, frozen=True):
 @endpoint("POST", "/v1/apps/{app}/plan", role="deployer", ssh_only=True, body=PlatformSpec)
 async def plan_app(context: ApiContext, http: Http) -> AppPlan:
     """Compare the settings of an app with those of its current release."""
-    app, spec = http.path_params["app"], await body_of(http, PlatformSpec, BODY_BYTES_MAX)
+    app, spec = http.path_params["app"], await specs_of(http, PlatformSpec, BODY_BYTES_MAX)
     state, cluster = context.controller.state, context.nodes.apps
     deployments = (cluster.registry.apps.get(app) if cluster else None, state.deployments.get(app))
     number = next((deployment.current for deployment in deployments if deployment and deployment.current), 0)
