@@ -87,10 +87,14 @@ def check_queries(here: Site, queries: list[dict[str, Any]]) -> None:
 
 
 def check_continuation(here: Site) -> None:
-    """The configuration is applied again, because its stored directory and port do not exist here."""
+    """The configuration is applied again, because its stored directory and port do not exist here.
+
+    The file gets the upgrade steps for `version: 1`.
+    """
     port = free_port()
     file = here.folder / "platform.yaml"
-    file.write_text(re.sub(r"plc_port: \d+", f"plc_port: {port}", file.read_text()))
+    upgraded = file.read_text().replace("version: 1\n", "").replace(" / ", " // ")
+    file.write_text(re.sub(r"plc_port: \d+", f"plc_port: {port}", upgraded))
     with modbus_server(port):
         here.hw("up", "-d", str(here.folder)).good()
         here.hw("unhold", "plcs", "archive").good()

@@ -223,7 +223,7 @@ def test_rollback_and_restore_keep_the_files_of_units() -> None:
         assert ann.hw("up", ".", "-d").code == 7
         ann.hw("up", ".", "--overwrite", "--wait").good()
         assert not (server / "pump.sh").exists()
-        ann.write("platform.yaml", "version: 2\n" + platform.replace("pump.sh", "new.sh").replace("version: 2\n", ""))
+        ann.write("platform.yaml", platform.replace("pump.sh", "new.sh"))
         ann.hw("apply").good()
         ann.hw("rollback", "main").good()
         planned = ann.hw("plan", "--json")
