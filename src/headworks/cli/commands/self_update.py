@@ -44,7 +44,7 @@ lazy from headworks.operations.self_update.upgrade import plan_lines, upgrade
 def self_update(cli: CliContext, /, source: str | None, installed: bool, abort: bool, **options: Any) -> None:
     """Update Headworks itself while units keep running.
 
-    Installs a version (`0.2.0`), a bundle (`FILE.run`), a wheel (`FILE.whl`) or a source tree (`./CLONE`) for this
+    Installs a version (`0.7.0`), a bundle (`FILE.run`), a wheel (`FILE.whl`) or a source tree (`./CLONE`) for this
     platform, or switches to an installed bundle (`/opt/headworks/current`). The default is the latest version. If the
     new version does not stay healthy, the platform rolls back and the command exits with status 6.
 

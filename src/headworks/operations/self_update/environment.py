@@ -73,7 +73,7 @@ class VersionSource:
         if not VERSION.fullmatch(name):
             raise Refused(
                 f"cannot install `{name}`: invalid version",
-                hint="specify a version such as 0.2.0, or a path such as ./headworks",
+                hint="specify a version such as 0.7.0, or a path such as ./headworks",
             )
         return cls(text, name, extras=extras)
 
@@ -160,7 +160,7 @@ def _install(environment: Environment, source: VersionSource, running: str, log:
     environment.name = package.version
     command = [*installer, replace(source, version=package.version).requirement(extras_of(known))]
     lock = packages / LOCK_FILE
-    if not lock.exists():  # 0.3.0 and earlier
+    if not lock.exists():
         run(*command)
     elif not _install_locked(run, command, lock.relative_to(prefix), try_offline=bool(source.wheel_directory)):
         run(*command)

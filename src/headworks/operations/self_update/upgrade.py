@@ -29,7 +29,6 @@ from headworks.host.platform_versions import (
     changed,
     create,
     defect,
-    prove,
     running_version,
     switch,
     versions_of,
@@ -49,7 +48,6 @@ from headworks.store.sqlite.backup import format_of
 
 POLL_INTERVAL_S = 0.2
 MIGRATION_TIMEOUT_S = 30.0  # how long to wait for the format migration after the trial
-ACCEPT_DELAY_S = 5.0  # extra wait before this command accepts a version that is too old to accept itself
 BACKUP = "run `hw backup FILE` before updating to keep a copy that the old version can read"
 
 
@@ -335,8 +333,6 @@ class _Follower:
             serves_s = self._ready_for_s()
             if has_format and serves_s:
                 return f"Headworks {version.name} is running", "done"
-            if version.state == "trial" and serves_s > version.healthy_for_s + ACCEPT_DELAY_S:
-                prove(self._home, version.number)
             if deadline is not None and time.monotonic() > deadline:
                 return f"Headworks {version.name} is still in its trial period; see `hw versions`", "open"
             time.sleep(POLL_INTERVAL_S)

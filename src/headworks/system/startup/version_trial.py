@@ -78,7 +78,7 @@ class OwnVersion:
         controller.die("before_proof")
         if self.on_trial and await asyncio.to_thread(platform_versions.prove, self._home, self.number):
             controller.die("after_proof")
-        if self._has_passed():  # also if `hw self-update` has recorded that
+        if self._has_passed():
             await asyncio.to_thread(self._renew_launcher)
         await asyncio.to_thread(self._report_versions, controller)
         await asyncio.to_thread(renew_code, self._home)
