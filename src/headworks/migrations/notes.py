@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 import msgspec
 
 from headworks.connector_api.stage_ends import has_end, has_live_source
+from headworks.migrations.copied_queries import is_copied
 from headworks.migrations.state import ConvertedState
 from headworks.model.specs import UnitSpec
 
@@ -46,6 +47,9 @@ _ALL_UNITS: dict[str, Callable[[UnitSpec], object]] = {
 _STAGES_OF_VERSION_1: dict[str, Callable[[UnitSpec], object]] = {
     "each violation needs its own acknowledgement and message. Without `message`, the text is a sentence.": (
         lambda unit: unit.stage and unit.stage.rule and unit.stage.rule.notifies
+    ),
+    "the stage runs a converted copy of its `${file:…}`, and reads the file again only once it is applied.": (
+        lambda unit: unit.stage and is_copied(unit.stage.sql)
     ),
     "the list keeps its rows until it is applied again. Then vendors' titles such as `Multiplier` apply.": (
         lambda unit: unit.stage and (unit.stage.devices or unit.stage.tags)

@@ -7,8 +7,10 @@ Read next: `records/sql/divisions.py`.
 
 import re
 from collections.abc import Callable, Iterator
+from itertools import islice, product
 
-from headworks.config.reading.variables import Reference, escape, expand
+from headworks.config.reading.variables import Reference, escape, expand, late_references
+from headworks.migrations.copied_queries import copy_mark
 from headworks.records.sql.syntax import KEYWORDS
 from headworks.records.sql.text import normalized, quoted_name
 from headworks.records.sql.tokens import NAME, NUMBER, scan
@@ -16,6 +18,9 @@ from headworks.records.sql.tokens import NAME, NUMBER, scan
 ReadFile = Callable[[str], str | None]  # by the path in a `${file:…}`; None if the file is missing
 _Token = re.Match[str]
 _AFTER_COLUMNS = {"from", "where", "group", "having", "window", "order", "limit", "union", "intersect", "except", ";"}
+SPELLINGS_MAX = 256
+_REAL_FUNCTIONS = {"avg", "total", "round", "sqrt", "time_weighted_avg"}  # they never return an integer
+_BINDS_TIGHTER = {"||", "->", "->>", ".", "collate"}
 _FRACTION = re.compile(r"\d+\.\d*|\.\d+")
 
 
@@ -27,13 +32,17 @@ def truncating_template(template: str, read_file: ReadFile) -> str:
     with_references = _rewritten(template, truncating, None)
     with_files = _rewritten(template, truncating, read_file)
     is_enough = _rewritten(with_references, str, read_file) == with_files
-    return with_references if is_enough else with_files
+    if is_enough:
+        return with_references
+    paths = [name for kind, name in late_references(template) if kind == "file"]
+    return with_files + "".join(escape(copy_mark(path, read_file(path) or "")) for path in paths)
 
 
 def truncating(sql: str) -> str:
     """Replace `/` with `//` in a query or an expression. A column that is named after its expression keeps its name."""
     tokens = list(scan(sql))
-    operators = {token.end() for index, token in enumerate(tokens) if _may_truncate(tokens, index)}
+    words = [token[0].lower() for token in tokens]
+    operators = {token.end() for index, token in enumerate(tokens) if _may_truncate(words, index)}
     insertions = dict.fromkeys(operators, "/")
     for position in operators:
         if sql.startswith("/*", position):  # `//*` would be one slash and a comment
@@ -45,6 +54,13 @@ def truncating(sql: str) -> str:
     for position in sorted(insertions, reverse=True):
         sql = sql[:position] + insertions[position] + sql[position:]
     return sql
+
+
+def former_spellings(expression: str) -> Iterator[str]:
+    """The expressions from which `truncating` may have produced this one, which is the first."""
+    first, *parts = expression.split("//")
+    for operators in islice(product(("//", "/"), repeat=len(parts)), SPELLINGS_MAX):
+        yield first + "".join(operator + part for operator, part in zip(operators, parts, strict=True))
 
 
 def _rewritten(template: str, rewrite: Callable[[str], str], read_file: ReadFile | None) -> str:
@@ -67,19 +83,46 @@ def _source_of(reference: Reference) -> str:
     return f"${{{kind}{reference.name}{default}}}"
 
 
-def _may_truncate(tokens: list[_Token], index: int) -> bool:
-    """Whether a token is `/`, unless an operand is plainly a fraction, as in `a / 10.0` and `1.0 * a / b`."""
-    if tokens[index][0] != "/":
+def _may_truncate(words: list[str], index: int) -> bool:
+    """Whether a word is `/`, unless an operand is plainly a fraction, as in `a / 10.0` and `1.0 * a / b`."""
+    if words[index] != "/":
         return False
-    before = [token[0] for token in tokens[max(0, index - 4) : index]]
-    after = [token[0] for token in tokens[index + 1 : index + 3]]
-    binds_tighter = {"||", "->", "->>"}
-    if binds_tighter.intersection([*before, *after]):
-        return True
-    operands = [*after[:1], *before[-1:]]
-    if before[-2:-1] == ["*"] and "%" not in before:
-        operands += before[-3:-2]
-    return not any(map(_FRACTION.fullmatch, operands))
+    dividend, divisor = _terms(words[:index]), _terms(words[index + 1 :])
+    factors = dividend[-1:]
+    while dividend[-2:-1] == [["*"]]:
+        dividend = dividend[:-2]
+        factors += dividend[-1:]
+    before, after = dividend[-2:-1], divisor[1:2]
+    if before and before[0][0] in (*_BINDS_TIGHTER, "%"):  # the first factor is part of another operation
+        factors.pop()
+    if not (after and after[0][0] in _BINDS_TIGHTER):
+        factors += divisor[:1]
+    return not any(map(_is_fraction, factors))
+
+
+def _terms(words: list[str]) -> list[list[str]]:
+    """Group each pair of parentheses, with its content and the name of its function. Other words stay single."""
+    terms: list[list[str]] = []
+    opened: list[int] = []
+    for word in words:
+        if word == "(":
+            is_call = bool(terms) and terms[-1][0] not in KEYWORDS and NAME.fullmatch(terms[-1][-1]) is not None
+            opened.append(len(terms) - is_call)
+        terms.append([word])
+        if word == ")" and opened:
+            start = opened.pop()
+            terms[start:] = [[part for term in terms[start:] for part in term]]
+    return terms
+
+
+def _is_fraction(term: list[str]) -> bool:
+    """Whether a term is always a double: a literal, such a function, or a sum or product with one in parentheses."""
+    if len(term) == 1:
+        return _FRACTION.fullmatch(term[0]) is not None
+    if term[0] != "(":
+        return term[0] in _REAL_FUNCTIONS
+    parts = _terms(term[1:-1])
+    return all(part in (["+"], ["-"], ["*"]) for part in parts[1::2]) and any(map(_is_fraction, parts[::2]))
 
 
 def _columns(tokens: list[_Token]) -> Iterator[list[_Token]]:

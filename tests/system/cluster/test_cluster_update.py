@@ -145,7 +145,10 @@ def test_an_app_of_version_1_keeps_its_results_in_a_cluster_that_updates_itself(
         await_results()
         before = pids([a, b])
         update = a.hw("self-update", str(wheel), "--node", "every", "--healthy-for", "1", timeout_s=900).good()
-        assert "b:   line/halves: unchanged until the file is applied or deployed again" in update.err
+        assert (
+            "b:   line/halves: unchanged until the file is applied, as by `hw up DIRECTORY`, or deployed again"
+            in update.err
+        )
         assert pids([a, b]) == before
         assert [format_of(node.home / Layout.STORE_FILE) for node in (a, b)] == [FORMAT] * 2
 

@@ -16,7 +16,7 @@ from support.released_site import released_site
 from support.stages import values
 from support.waiting import wait_for
 
-NOTE = "  double: unchanged until the file is applied or deployed again. Then the division changes"
+NOTE = "  double: unchanged until the file is applied, as by `hw up DIRECTORY`, or deployed again"
 STAGES = ("copy", "double", "store")
 UNITS = """
 topics: {numbers: {}}
@@ -163,3 +163,5 @@ def test_a_platform_from_before_the_previous_release_must_be_stopped(tmp_path: P
 
         here.hw("down").good()
         assert NOTE in current_hw(here, "up", "-d", "--home", str(here.home)).good().err
+        current_hw(here, "down").good()
+        assert "RESULTS CHANGE\n  stages.double.sql" in current_hw(here, "up", str(here.folder), "-d").good().err

@@ -5,12 +5,15 @@ import json
 import pytest
 
 from headworks.config.reading.variables import VariableError
+from headworks.migrations.copied_queries import copy_mark
 from headworks.migrations.queries import truncating, truncating_template
 from headworks.model.stage.specs import StageSpec
 from headworks.stage.assemble import transform_of
 from headworks.streams.log.record_batch import Record
 
 FILES = {"/q/plain.sql": "select a from records", "/q/half.sql": "select a / 2 as h, '${x}' as s from records"}
+
+MARK = copy_mark("/q/half.sql", FILES["/q/half.sql"])
 
 
 @pytest.mark.parametrize(
@@ -35,6 +38,12 @@ FILES = {"/q/plain.sql": "select a from records", "/q/half.sql": "select a / 2 a
         ("a / 1.5 || b", "a // 1.5 || b"),
         ("c % 2.0 * a / b", "c % 2.0 * a // b"),
         ("1.0 + a / b", "1.0 + a // b"),
+        ("a / b * 1.0", "a // b * 1.0"),
+        ("o ->> 1.0 * a / b", "o ->> 1.0 * a // b"),
+        ("(a > 1.5) / 2 + (a % 1.5) / 2", "(a > 1.5) // 2 + (a % 1.5) // 2"),
+        ("max(1.5, a) / 2 + sum(avg) / t.total", "max(1.5, a) // 2 + sum(avg) // t.total"),
+        ("select all a / b notnull", "select all a // b notnull as `a / b notnull`"),
+        ("select a / b + null", "select a // b + null as `a / b + null`"),
     ],
 )
 def test_a_division_is_converted_once(old: str, new: str) -> None:
@@ -42,7 +51,13 @@ def test_a_division_is_converted_once(old: str, new: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "sql", ["", "select '/', \"/\" /* / */ -- /", "select a / 10.0, .5 / b, 1.0 * a / b, a * 100. / b from t"]
+    "sql",
+    [
+        "",
+        "select '/', \"/\" /* / */ -- /",
+        "select a / 10.0, .5 / b, 1.0 * a / b, a * 100. / b from t",
+        "avg(n) / 2 + (n * 1.5 - 1) / 2 + 1.0 * a * abs(b) / c + a / Round(b)",
+    ],
 )
 def test_a_query_that_never_truncated_is_unchanged(sql: str) -> None:
     assert truncating(sql) == sql
@@ -53,8 +68,8 @@ def test_a_query_that_never_truncated_is_unchanged(sql: str) -> None:
     [
         ("${file:/q/plain.sql}", "${file:/q/plain.sql}"),
         ("${file:/q/plain.sql} where a / 2", "${file:/q/plain.sql} where a // 2"),
-        ("${file:/q/half.sql}", "select a // 2 as h, '$${x}' as s from records"),
-        ("${file:/q/none.sql:-a / 2}", "a // 2"),
+        ("${file:/q/half.sql}", "select a // 2 as h, '$${x}' as s from records" + MARK),
+        ("${file:/q/none.sql:-a / 2}", "a // 2" + copy_mark("/q/none.sql", "")),
         ("a / ${label:n:-2} > ${node}1 and s = '$${x}'", "a // ${label:n:-2} > ${node}1 and s = '$${x}'"),
     ],
 )

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import msgspec
 import pytest
@@ -18,11 +19,15 @@ from headworks.connector_api.claims import digest
 from headworks.core.apply_config import with_derived
 from headworks.core.releases.deployed_apps import from_files
 from headworks.core.turn import Turn
-from headworks.errors import Refused
+from headworks.errors import Corrupt, Refused
+from headworks.foundation import files
 from headworks.home import Layout
+from headworks.migrations.copied_queries import copy_conditions
 from headworks.migrations.notes import notes
 from headworks.migrations.older_command import check_queries
+from headworks.migrations.specs import expanded_query
 from headworks.migrations.state import ConvertedState
+from headworks.migrations.store_tables import migrate_tables
 from headworks.model.alarms.rules import RuleSpec
 from headworks.model.codec import decode_state
 from headworks.model.digests import config_digest, run_digest
@@ -35,6 +40,7 @@ from headworks.model.stage.specs import StageSpec
 from headworks.model.state import Instance, PreviousSpec, Run, State
 from headworks.operations.backup.writing import stored_state
 from headworks.operations.self_update.upgrade_notes import own_notes
+from headworks.records.sql.statements import query_problem
 from headworks.store.sqlite.backup import SqliteSnapshot, format_of
 from headworks.store.sqlite.tables import Tables
 from headworks.system.cluster.store.store_location import with_texts
@@ -114,7 +120,7 @@ async def test_stages_rules_and_releases_of_version_1_keep_truncating(home: Path
     assert "scrap // total" in stages["main/rate"].sql and "total // 8" in stages["quality/yield"].sql
     assert stages["main/alert-scrap"].rule.when.startswith("scrap // total")
     queries = {
-        release.name: release.spec.units["quality/yield"].stage.sql
+        release.name: release.spec.units["quality/yield"].stage.sql.partition("\n--")[0]
         for release in state.releases.values()
         if release.app == "quality"
     }
@@ -290,8 +296,10 @@ def test_earlier_configurations_can_be_restored_with_their_files(tmp_path: Path)
     index.write_text(json.dumps({"configs": {OLDER_CONFIG: ["a.sql"], OLD_CONFIG: [OLDEST_RUN]}}))
     index.chmod(0o640)
     converted = ConvertedState(tmp_path, [*entries(), *((release_key(item.id), encoded(item)) for item in history)])
-    for _ in range(2):
-        converted.update_files()
+    with mock.patch.object(files, "replace", wraps=files.replace) as write:
+        for _ in range(2):
+            converted.update_files()
+    assert [call.kwargs["durable"] for call in write.call_args_list] == [True]
     first, current = converted.state.releases.values()
     assert first.digest == first.spec.digest == config_digest(first.spec) and first.name == "eeeeeeee"
     assert current.digest == converted.state.spec.digest
@@ -306,8 +314,11 @@ def test_a_converted_query_does_not_count_as_edited(tmp_path: Path, edition: int
     memory.parent.mkdir(parents=True)
     memory.write_text(json.dumps({"main.s": {"query": digest(*sql.split(), *parts)}}))
     units = stage_unit(f"${{file:{tmp_path}/q.sql}}"), stage_unit("select ${label:x} / 2", name="labelled")
-    ConvertedState(tmp_path, entries(*units, edition=edition)).update_queries()
-    assert json.loads(memory.read_text()) == {"main.s": {"query": digest(*sql.replace("/", operator).split())}}
+    converted = ConvertedState(tmp_path, entries(*units, edition=edition))
+    converted.update_queries()
+    running = expanded_query(converted.state.spec.units["main/s"], {})
+    assert f"a {operator} 2" in running
+    assert json.loads(memory.read_text()) == {"main.s": {"query": digest(*running.split())}}
 
 
 def test_a_stage_whose_query_is_unreadable_is_reported_and_keeps_its_version_in_a_trial(tmp_path: Path) -> None:
@@ -380,3 +391,40 @@ def test_the_previous_command_cannot_change_a_division_unannounced(spec: Any) ->
     check_queries(encoded([stage_unit("select a // 2, a / 2.0 from records"), PlatformSpec("p", {})]))
     with pytest.raises(Refused, match="too old"):
         check_queries(encoded(spec))
+
+
+def test_an_edit_of_a_file_that_was_copied_into_its_query_is_reported(tmp_path: Path) -> None:
+    (file := tmp_path / "q.sql").write_text("select a / 2 as h from records;")
+    converted = ConvertedState(tmp_path, entries(stage_unit(f"${{file:{file}}}"), stage_unit("select 1", name="t")))
+    units = converted.state.spec.units
+    assert [names for names, text in notes(converted) if "converted copy" in text] == [["main/s"]]
+    assert query_problem(units["main/s"].stage.sql) is None and not list(copy_conditions(units))
+    file.write_text("select a * 100 as h from records")
+    assert [condition.id for condition in copy_conditions(units)] == ["stage-file:main/s"]
+    as_written = replace(converted.state.spec, units=units | {"main/s": stage_unit(f"${{file:{file}}}")})
+    (setting,) = plan(converted.state.spec, as_written).settings
+    assert setting.warning.startswith("the division changes if the file has `/`")
+
+
+def test_specs_from_before_the_field_edition_are_of_version_1(tmp_path: Path) -> None:
+    rule = RuleSpec("r", when="a / ${label:a/b} > 1", has_variables=True)
+    unit = stage_unit("select 7 / 2 as h", rule=rule)
+    release = Release("shop", "1", "f" * 64, PlatformSpec("p", {}), 1, elsewhere={"main/s": unit})
+    stored = {PLATFORM_KEY: PlatformSpec("p", {}), spec_key("main/s"): unit, release_key(release.id): release}
+    converted = ConvertedState(tmp_path, [(key, msgspec.json.encode(value)) for key, value in stored.items()])
+    expected = stage_unit("select 7 // 2 as h", rule=replace(rule, when="a // ${label:a/b} > 1"))
+    assert converted.state.spec.units == converted.state.releases[release.id].elsewhere == {"main/s": expected}
+    assert converted.state.releases[release.id].digest == release.digest and converted.is_version_1
+    assert json.loads(converted.in_old_format(PLATFORM_KEY, b"{}")[1]) == {"edition": 1}
+
+
+def test_a_platform_of_version_2_keeps_that_version_in_a_trial(tmp_path: Path) -> None:
+    converted = ConvertedState(tmp_path, entries(edition=2))
+    assert json.loads(converted.in_old_format(PLATFORM_KEY, b"{}")[1]) == {"edition": 2} and not converted.is_version_1
+
+
+def test_a_corrupt_store_file_is_reported_and_left_alone(tmp_path: Path) -> None:
+    (file := tmp_path / "store.sqlite").write_bytes(content := b"no database" * 100)
+    with pytest.raises(Corrupt, match=f"cannot migrate the store {file}: file is not a database"):
+        migrate_tables(file)
+    assert file.read_bytes() == content

@@ -66,10 +66,13 @@ lazy from headworks.cli.foreground import output_on_failure, run_in_foreground
 lazy from headworks.cli.init_process import continue_in_child
 lazy from headworks.config import Loaded, Plan, plan
 lazy from headworks.config.differences.adopted_topics import with_adoption_risks
+lazy from headworks.config.differences.divisions import DIVISION_CHANGES
 lazy from headworks.config.known_secrets import redactor_for_plan
+lazy from headworks.core.releases.deployed_apps import from_files
 lazy from headworks.model.home_format import FORMAT
 lazy from headworks.model.specs import PlatformSpec
 lazy from headworks.nodes import topic_location
+lazy from headworks.operations.backup.writing import stored_state
 lazy from headworks.operations.older_platform import check_supported
 lazy from headworks.operations.self_update.upgrade import home_format
 lazy from headworks.operations.self_update.upgrade_notes import own_notes
@@ -194,6 +197,7 @@ def _start(cli: CliContext, client: Client, loaded: Loaded | None, early: EarlyB
             with files_installed(cli, loaded) as installed:
                 if not options.has_run and early is None:
                     warn_of_topic_risks(cli, installed.spec)
+                    _warn_of_divisions(cli, installed.spec)
                 start_with(client, installed, cli.working_copy.author if cli.working_copy else _user_name(), early)
                 planned = apply(cli, client, installed, again=options.again)
         replicas = submit_replicas(cli, installed)
@@ -217,6 +221,18 @@ def _print_upgrade_notes(cli: CliContext) -> None:
     with suppress(Error, *LOOKUP_ERRORS):  # the platform reports a damaged store
         if 0 < home_format(cli.home) < FORMAT and (notes := own_notes(cli.home)):
             cli.message(notes, "yellow")
+
+
+def _warn_of_divisions(cli: CliContext, spec: PlatformSpec) -> None:
+    """Print the queries whose division changes. A stopped platform applies them without a plan."""
+    if applied_from(cli.home).digest == spec.digest:
+        return
+    with suppress(Error, *LOOKUP_ERRORS):  # the platform reports a damaged store
+        old = from_files(stored_state(cli.home))
+        settings = plan(old, spec, redactor_for_plan(cli.home, old, spec)).settings if old else ()
+        changed = [setting for setting in settings if DIVISION_CHANGES in setting.warning]
+        for line in setting_lines(changed, cli.display(sys.stderr)):
+            cli.message(line)
 
 
 def warn_of_topic_risks(cli: CliContext, spec: PlatformSpec) -> None:

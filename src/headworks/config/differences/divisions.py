@@ -4,9 +4,9 @@ import re
 
 from headworks.records.sql.tokens import words_of
 
-DIVISION_WARNING = (
-    "the division changes: `/` keeps the remainder, so 7 / 2 is 3.5 instead of 3. To keep the results, write `//`"
-)
+DIVISION_CHANGES = "the division changes"
+_MEANING = "`/` keeps the remainder, so 7 / 2 is 3.5 instead of 3. To keep the results, write `//`"
+DIVISION_WARNING = f"{DIVISION_CHANGES}: {_MEANING}"
 _QUERY_KEY = re.compile(r"\.(sql|when|until|by|convert\..+|convert\[.+)$")
 
 
@@ -15,5 +15,8 @@ def division_warning(key: str, old: object, new: object) -> str:
     if not (_QUERY_KEY.search(key) and isinstance(old, str) and isinstance(new, str)):
         return ""
     before, after = words_of(old), words_of(new)
-    may_divide = "/" in after or "${file:" in new
-    return DIVISION_WARNING if may_divide and after.count("//") < before.count("//") else ""
+    if after.count("//") >= before.count("//"):
+        return ""
+    if "${file:" in new:
+        return f"{DIVISION_CHANGES} if the file has `/`: {_MEANING}"
+    return DIVISION_WARNING if "/" in after else ""

@@ -78,7 +78,8 @@ class Kind(StrEnum):
     input](../devices/live-sources.md#missed-input), its result may be wrong, it has reached a
     [limit of devices or live values](../devices/live-sources.md#limits), or it has [left the shared
     worker](../pipelines/tuning.md#worker-restarts). ID: `stage-delay:UNIT`, `stage-missed:UNIT`, `stage-warning:UNIT`,
-    `stage-query:UNIT`, `stage-labels:UNIT`, `stage-limit:UNIT`, `values-limit:UNIT`, `stage-worker`."""
+    `stage-query:UNIT`, `stage-file:UNIT`, `stage-labels:UNIT`, `stage-limit:UNIT`, `values-limit:UNIT`,
+    `stage-worker`."""
     DEVICE = "device"
     """A [device or a gateway](../devices/states.md#alerts) has failed. ID: `device:UNIT:KEY`,
     `gateway:UNIT:ADDRESS`."""

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from headworks.config.building.host_checks import Checks
 from headworks.config.differences.compare import changed_settings
-from headworks.config.differences.divisions import DIVISION_WARNING
+from headworks.config.differences.divisions import DIVISION_CHANGES, DIVISION_WARNING
 from headworks.config.loading import load
 from headworks.config.reading.applied_from import applied_from
 from headworks.config.reading.diagnostics import ConfigError
@@ -57,8 +57,9 @@ def _changed_results(
     if converted is None or as_written is None:
         return
     settings = changed_settings(converted, as_written, Redactor(()))
-    if subjects := {setting.subject for setting in settings if DIVISION_WARNING in setting.warning}:
-        yield list(subjects), f"unchanged until the file is applied or deployed again. Then {DIVISION_WARNING}."
+    if subjects := {setting.subject for setting in settings if DIVISION_CHANGES in setting.warning}:
+        until = "the file is applied, as by `hw up DIRECTORY`, or deployed again"
+        yield list(subjects), f"unchanged until {until}. Then {DIVISION_WARNING}."
 
 
 def _file_errors(home: Path) -> list[str]:
@@ -68,7 +69,7 @@ def _file_errors(home: Path) -> list[str]:
         if applied.is_there:
             load(applied.layers, checks=Checks(environment=dict(os.environ)))
     except ConfigError as error:
-        return [f"{item.file}:{item.line}: {item.message}; {item.hint}".removesuffix("; ") for item in error.errors]
+        return [f"{item.file}:{item.line}: {item.message}; see the upgrade steps" for item in error.errors]
     except Error as error:
         return [error.message]
     return []

@@ -9,7 +9,7 @@ from enum import StrEnum
 class Remedy(StrEnum):
     """The end of a piece of advice. It must have no semicolon."""
 
-    TRUNCATE = "`//` truncates only integers, so write trunc(a / b) to drop it"
+    TRUNCATE = "`//` truncates only integers, so write `/` to keep it, or trunc(a / b) to drop it"
     DECLARE_RESETS = "add 'resets' to counter_delta if it is reset, or else `max_rate`"
     EXCLUDE_READINGS = "add 'resets' to counter_delta if it is reset, or else exclude bad readings"
     REPLACE_ROLLOVER = "set `max_rate`, or replace the rollover with 'resets' if it is reset"

@@ -46,6 +46,7 @@ from headworks.model.stage.record_counts import Outcome, RecordCounts
 from headworks.records.event_order import HISTORICAL, RETAINED, is_late, order_ms, queued_ms
 from headworks.records.frames import Frame
 from headworks.records.record_fields import RecordFields
+from headworks.records.sql.divisions import divides
 from headworks.records.truncation import is_marker
 from headworks.stage.alarms.alarm_text import Samples, alarm_detail, key_text, summary_of
 from headworks.stage.alarms.current_values import (
@@ -99,6 +100,7 @@ from headworks.stage.transforms.late_keys import ClocksSetBack, LateKeys
 from headworks.stage.transforms.state_store import StateStore
 from headworks.stage.transforms.transform import Result
 from headworks.streams.log.record_batch import Record
+lazy from headworks.migrations.queries import former_spellings
 
 LISTED_S_MIN = 15.0  # even a brief alarm must last long enough to raise an alert
 PRECISION = 0.05  # times are stored after this fraction of the rule's duration, not with each record
@@ -116,7 +118,7 @@ class AlertRule:
         spec, self.latest = without_latest(spec, late_s)
         self._spec, self._topic, self._sql = spec, topic, Evaluator(spec)
         settings = topic, spec.key, spec.by, spec.where, str(bool(spec.when)), *sorted(spec.labels)
-        self.store = StateStore(f"rule {digest(*settings)}")
+        self.store = _store_for(settings, spec.by)
         self._definition = digest(*settings, self._expressions_digest, spec.listed_labels, str(spec.hold_fields))
         self._judged_at: float | None = None  # during `judge_current`, whose records are older than their transitions
         self._hours = RuleHours(spec.calendar)
@@ -795,3 +797,15 @@ class AlertRule:
     def _alarm(self, key: bytes, subject: KeySubject) -> Alarm:
         name = None if key == _TOPIC else key_text(key[1:])
         return alarm_of(self._spec, self._topic, name, subject)
+
+
+def _store_for(settings: tuple[str, ...], by: str) -> StateStore:
+    """The state is valid while the settings, of which the third is `by`, are unchanged.
+
+    A migration may have turned a `/` in `by` into `//`. Only the state from before it has such a `/` without a mark.
+    """
+    if "/" not in by:
+        return StateStore(f"rule {digest(*settings)}")
+    former_kinds = {f"rule {digest(*settings[:2], spelling, *settings[3:])}" for spelling in former_spellings(by)}
+    mark = ("keeps remainders",) if divides(by) else ()
+    return StateStore(f"rule {digest(*settings, *mark)}", former_kinds)

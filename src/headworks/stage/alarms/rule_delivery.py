@@ -132,7 +132,7 @@ class RuleDelivery(StatefulDelivery):
     def _reset_state(self, checkpoint: Checkpoint) -> None:
         if not checkpoint.kind.startswith("rule "):  # of an ordinary stage that had this name
             self._store.clear()
-        self._rule.reset(is_rewound=checkpoint.kind == self._store.kind or self._check_rewound(checkpoint))
+        self._rule.reset(is_rewound=checkpoint.kind in self._store.valid_kinds or self._check_rewound(checkpoint))
 
     def _skip_history(self) -> Mapping[int, Position]:
         """A new rule begins slightly in the past, so that it misses no record that arrives while it starts."""

@@ -7,7 +7,7 @@ the position was rewound, or that part of the changelog was deleted.
 Read next: `stateful.py`; docs/contributors/formats/stage-state.md.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 
 import msgspec
@@ -92,9 +92,10 @@ class Entries:
 class StateStore(Entries):
     """The entries of the keys. `readings` has those of `latest`, and is committed and rolled back with them."""
 
-    def __init__(self, kind: str) -> None:
+    def __init__(self, kind: str, former_kinds: Collection[str] = ()) -> None:
         super().__init__()
         self.kind = kind
+        self.valid_kinds = {kind, *former_kinds}  # of the checkpoints that it can continue from
         self.readings = Entries()
         self.is_checkpoint_due = False  # even if no entry has changed
 

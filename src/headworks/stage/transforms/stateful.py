@@ -61,7 +61,9 @@ class StatefulDelivery(Delivery):
     def _resume(self, known: Mapping[int, Position]) -> None:
         super()._resume(known)
         checkpoint = self._store.load(self._topic_target.client, self._topic, self._route.report)
-        if checkpoint is not None and (checkpoint.kind != self._store.kind or self._check_rewound(checkpoint)):
+        if checkpoint is not None and (
+            checkpoint.kind not in self._store.valid_kinds or self._check_rewound(checkpoint)
+        ):
             self._reset_state(checkpoint)
             checkpoint = None
         self._resume_latest(checkpoint)

@@ -2,6 +2,9 @@
 
 from collections.abc import Iterator
 from functools import partial
+from itertools import product
+
+import msgspec
 
 from headworks.config.node_name import node_label, node_name
 from headworks.config.node_values import with_rule_values
@@ -11,6 +14,7 @@ from headworks.model.alarms.rules import (
     EVIDENCE_S,
     RULE,
     Alarms,
+    RuleSpec,
     alarm_id,
     others_id,
     rule_unit,
@@ -23,6 +27,7 @@ from headworks.names import short
 from headworks.system.alarms.labels import LabelSource, alarm_labels, no_labels
 from headworks.system.alarms.rule_relations import successor_id
 from headworks.system.health.sources.stages import StageTargets
+lazy from headworks.migrations.queries import former_spellings
 
 __all__ = ["RULE"]
 
@@ -92,10 +97,16 @@ def label_conditions(home: str, state: State, targets: StageTargets) -> Iterator
         except VariableError as error:
             text, fix = f"{text}, and cannot start again: {error.message}", "correct the label, and restart the rule"
         else:
-            if rule is None or rule.expressions_digest == alarms.expressions_digest:
+            if rule is None or alarms.expressions_digest in _digests_of(rule):
                 continue
         command = f"hw restart {short(instance)}"
         yield Condition(f"{LABELS}:{instance}", text, fix, command, (instance,), kind=Kind.STAGE_WARNING)
+
+
+def _digests_of(rule: RuleSpec) -> Iterator[str]:
+    """A rule that has kept running through a migration reports the digest of its expressions from before it."""
+    for when, until in product(former_spellings(rule.when), former_spellings(rule.until)):
+        yield msgspec.structs.replace(rule, when=when, until=until).expressions_digest
 
 
 def is_evaluating(targets: StageTargets, unit: str) -> bool:

@@ -21,6 +21,7 @@ from headworks.host.offsite_status import offsite_conditions
 from headworks.host.procedures import procedure_conditions
 from headworks.host.releases.shared_paths import conflict_conditions
 from headworks.host.service_data import data_conditions
+from headworks.migrations.copied_queries import copy_conditions
 from headworks.model.alarms.notifications import destination_ids
 from headworks.model.health.conditions import Condition, Kind
 from headworks.model.offsite import offsite_settings
@@ -209,6 +210,7 @@ class ConditionSurvey:
             "extras": lambda: extra_conditions(home, spec),
             "sql-endpoint": context.sql.conditions,
             "replica-queries": lambda: replica_conditions(home, spec.units if spec is not None else {}),
+            "copied-queries": lambda: copy_conditions(spec.units if spec is not None else {}),
             "output-files": lambda: self._deleted_output.examine(state, time.monotonic()),
             "procedures": lambda: procedure_conditions(home),
             "shared-paths": lambda: conflict_conditions(home, state.deployments),

@@ -9,6 +9,7 @@ from random import Random
 import msgspec
 import pytest
 
+from headworks.connector_api.claims import digest
 from headworks.model.alarms.alerts import Alert, Problem
 from headworks.model.alarms.rules import KeysToRetire, RuleSpec
 from headworks.records.sql.predicates import Predicate
@@ -41,7 +42,7 @@ class Rule:
 
     def restart(self, **settings):
         store, self.rule = self.rule.store, AlertRule(RuleSpec("r", **settings), "readings")
-        is_changed, self.rule.store = self.rule.store.kind != store.kind, store
+        is_changed, self.rule.store = store.kind not in self.rule.store.valid_kinds, store
         if is_changed:
             self.rule.reset(is_rewound=False)
         self.rule.restore()
@@ -240,3 +241,13 @@ def test_a_violation_that_had_ended_before_the_rule_found_it_has_its_period():
     alert = Alert(Problem("rule:r:p", "", occurrence=past, period=past.period), START, past.at, past.at)
     alert = alert.recurred(Problem("rule:r:p", "", occurrence=brief), time.time())
     assert (alert.since_at, alert.problem.period) == (brief.since_at, None)
+
+
+def test_a_rule_keeps_its_alarms_if_a_migration_has_converted_its_subject():
+    def store_of(by):
+        return Rule(when="n > 5", by=by).rule.store
+
+    stored_by_0_6 = f"rule {digest('readings', '', 'n / 100 || n // 7', '', 'True')}"
+    assert stored_by_0_6 in store_of("n // 100 || n // 7").valid_kinds & store_of("n / 100 || n // 7").valid_kinds
+    assert store_of("n / 100").kind not in store_of("n // 100").valid_kinds, "an edit changes the subjects"
+    assert store_of("n // 100").kind not in store_of("n / 100").valid_kinds
