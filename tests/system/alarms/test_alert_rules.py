@@ -27,7 +27,7 @@ def test_an_alert_survives_restarts_and_is_acknowledged_and_resolved():
         os.kill(here.pid("system"), signal.SIGKILL)
         wait_for(lambda: here.hw("health").code != 69, "the next system process")
         here.hw("start", "alert-hot").good()
-        wait_for(lambda: "rule hot: hall/pump @1 has celsius > 90" in here.hw("status").out, "the condition")
+        wait_for(lambda: "rule hot: hall/pump @1: celsius is " in here.hw("status").out, "the condition")
         assert "AlertSolved" not in events()
         here.hw("topic", "produce", "readings", "-k", "hall/pump @1", '{"celsius": 80}').good()
         wait_for(lambda: "AlertSolved" in events(), "the recovery")

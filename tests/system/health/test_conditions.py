@@ -239,7 +239,7 @@ TABLE = {
     Kind.STAGE: Row(blocked_stage, "store cannot deliver", "store", 0),
     Kind.STAGE_WARNING: Row(misspelled_field, "no record so far has the field", "pick", 0),
     Kind.DEVICE: Row(dead_device, "device pump-9 is disconnected", "pumps", 0),
-    Kind.RULE: Row(violated_rule, "rule hot: a has celsius > 90", "alert-hot", 0),
+    Kind.RULE: Row(violated_rule, "rule hot: a: celsius is 95, above 90", "alert-hot", 0),
     Kind.DEAD_LETTERS: Row(rejected_record, "1 record of a could not be processed", "parse", 0),
     Kind.RETENTION: Row(expiring_records, "copy ", "copy", 0),
     Kind.DISK: Row(full_disk, "running on its reserve", "idle", 0),

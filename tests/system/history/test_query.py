@@ -75,10 +75,10 @@ def test_queries_resolve_table_names_and_keep_result_types(here: Site) -> None:
     assert rows(here, sql) == [("1.10", "nan", [1, 2], True, None, "1970-01-01 00:00:00+00", ["0.1234567890123456789"])]
 
 
-def test_mixed_types_and_malformed_records_are_reported(here: Site) -> None:
-    result = here.hw("query", 'select v, value from "plant.odd"', "--json").good()
-    assert [row["v"] or row["value"] for row in result.json["rows"]] == ["9", "off", "{broken"]
-    assert "mixed types" in result.err and "1 record without" in result.err and len(result.json["warnings"]) == 2
+def test_odd_values_and_malformed_records_have_their_own_columns(here: Site) -> None:
+    result = here.hw("query", 'select v, v_text, value from "plant.odd"', "--json").good()
+    assert [row["v"] or row["v_text"] or row["value"] for row in result.json["rows"]] == [9, "off", "{broken"]
+    assert "1 record without" in result.err and len(result.json["warnings"]) == 1
 
 
 def test_warnings_concern_only_the_values_that_the_query_uses(here: Site) -> None:

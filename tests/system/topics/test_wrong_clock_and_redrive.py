@@ -34,7 +34,7 @@ def test_a_slow_clock_raises_the_alarm_and_a_redrive_adds_no_rows() -> None:
         here.up(PLANT.format(port=port, namespace=NAMESPACE))
         wait_for(lambda: here.hw("topic", "tail", "plc", "--raw").out, "the first value")
         write(1, timedelta(minutes=10))
-        wait_for(lambda: "trip has value > 0" in status(), "the alarm")
+        wait_for(lambda: "trip: value is 1, above 0" in status(), "the alarm")
         wait_for(lambda: "plc warns: the clock of 'trip' is 10 min behind" in status(), "the offset")
 
         wait_for(lambda: "1 record sent back" in here.hw("topic", "redrive", "plc").err, "the dead letter")
