@@ -108,7 +108,8 @@ class Journey:
             site.write(name, text)
         site.hw("secret", "set", "password", stdin="correct horse")
         site.hw("up", "--wait")
-        self.headers = {"Authorization": f"Bearer {site.hw('console', 'token', 'ann').stdout.strip()}"}
+        token = site.hw("access", "add", "ann", "--role", "operator", "--token").stdout.strip()
+        self.headers = {"Authorization": f"Bearer {token}"}
         wait_for(self.pids)
 
     def get(self, path: str) -> Any:

@@ -36,7 +36,7 @@ def copy_conditions(units: Mapping[str, UnitSpec]) -> Iterator[Condition]:
                 if (text := read_text(Path(path), "query")) is not None and _checksum(text) != checksum:
                     yield Condition(
                         f"stage-file:{name}",
-                        f"{path} has changed, but {short(name)} runs the copy that the update of Headworks converted",
+                        f"{short(name)} runs a converted copy of {path}, which has since changed",
                         "apply or deploy its configuration, so that it reads the file again",
                         "hw plan",
                         affects=(name,),

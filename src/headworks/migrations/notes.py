@@ -9,9 +9,12 @@ from collections.abc import Callable, Iterator
 import msgspec
 
 from headworks.connector_api.stage_ends import has_end, has_live_source
+from headworks.host.releases.folders import AppFolder
 from headworks.migrations.copied_queries import is_copied
 from headworks.migrations.state import ConvertedState
+from headworks.model.releases.releases import OF_FILES
 from headworks.model.specs import UnitSpec
+from headworks.records.sql.divisions import divides
 
 _REMOVED_COMMAND = re.compile(
     r"\b(hw|headworks)( --(home|node)[= ]\S+)* (history|push|archive|keep archive|console token|topic mend"
@@ -40,6 +43,9 @@ _ALL_UNITS: dict[str, Callable[[UnitSpec], object]] = {
     "text is read as UTF-8. For other files, add an option such as `encoding=windows-1252` to the address.": (
         _reads_text_without_encoding
     ),
+    "`by` has `/`, so the rule is reset at its next start. Its alarms end, and are raised again.": (
+        lambda unit: unit.stage and unit.stage.rule and divides(unit.stage.rule.by)
+    ),
     "the command uses a spelling of `hw` that was removed. The changelog has its replacement.": (
         lambda unit: _REMOVED_COMMAND.search(" ".join(unit.command))
     ),
@@ -51,7 +57,7 @@ _STAGES_OF_VERSION_1: dict[str, Callable[[UnitSpec], object]] = {
     "the stage runs a converted copy of its `${file:…}`, and reads the file again only once it is applied.": (
         lambda unit: unit.stage and is_copied(unit.stage.sql)
     ),
-    "the list keeps its rows until it is applied again. Then vendors' titles such as `Multiplier` apply.": (
+    "the list keeps its rows until the file is applied. Then vendors' titles such as `Multiplier` apply.": (
         lambda unit: unit.stage and (unit.stage.devices or unit.stage.tags)
     ),
     "a device that is overdue by its learned interval raises an alert.": (
@@ -81,7 +87,8 @@ def notes(converted: ConvertedState) -> Iterator[tuple[list[str], str]]:
     if converted.is_version_1:
         yield [], f"queries, `--from` and exports use the time zone {platform.zone}."
     for release in converted.state.releases.values():
-        if release.unusable:
+        has_files = release.app == OF_FILES or AppFolder(converted.home, release.app).has(release.name)
+        if release.unusable and has_files:  # otherwise it is fetched again
             yield [], f"{release.app} {release.name} cannot be activated again, because {release.unusable}."
 
 

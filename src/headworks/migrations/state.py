@@ -47,7 +47,7 @@ class ConvertedState:
     """The state in some entries of an older store. Raises the errors of `decode_state`."""
 
     def __init__(self, home: Path, entries: Iterable[tuple[str, bytes]]) -> None:
-        self._home = home
+        self.home = home
         self._entries = dict(entries)
         self.state = decode_state(self._entries.items())
         self.keys: set[str] = set()  # of the entries to write or delete
@@ -84,12 +84,12 @@ class ConvertedState:
 
     def update_queries(self) -> None:
         """Update the digests by which stages notice an edit of their query. Stages need this even during a trial."""
-        _replace_digests(self._home / Layout.STAGE_MEMORY, self._queries)
+        _replace_digests(self.home / Layout.STAGE_MEMORY, self._queries)
 
     def update_files(self) -> None:
         """Update the files that refer to configurations. Call it before the commit, so that it is repeated."""
-        _replace_digests(self._home / Layout.APPLIED_FILES, self._configs)
-        _replace_digests(self._home / Layout.REMOTE_CHANGES / "replaced.index", self._configs)
+        _replace_digests(self.home / Layout.APPLIED_FILES, self._configs)
+        _replace_digests(self.home / Layout.REMOTE_CHANGES / "replaced.index", self._configs)
 
     def _stored(self, key: str) -> Stored:
         stored: Stored = msgspec.json.decode(self._entries.get(key, b"{}"))
@@ -125,7 +125,7 @@ class ConvertedState:
         if not is_version_1(stored.get("stage")):
             return unit
         try:
-            return truncating_unit(unit, release_directories(str(self._home), unit))
+            return truncating_unit(unit, release_directories(str(self.home), unit))
         except Refused as error:
             unreadable[unit.full_name] = error.message
             self._unconverted.add(stored["stage"]["sql"])
@@ -155,7 +155,7 @@ class ConvertedState:
 
     def _note_query(self, unit: UnitSpec, converted: UnitSpec) -> None:
         """In version 2, the digest of a query with `/` had a further part. See `stage/capture/query_watch.py`."""
-        directories = release_directories(str(self._home), unit)
+        directories = release_directories(str(self.home), unit)
         old, new = expanded_query(unit, directories), expanded_query(converted, directories)
         if divides(old):
             version = [] if unit.full_name in self.version_1 else ["version 2"]

@@ -111,7 +111,9 @@ def test_alarms_are_routed_and_escalated_and_a_refused_one_blocks_no_other():
 
         send(here, {f"tank-{number}": 0 for number in range(10)})
         wait_for(lambda: ("AlertRaised", "rule:cold:tank-9") in chat.alerts(), "the later alarms")
-        wait_for(lambda: all(f"tank-{number}: celsius is 0" in str(pager.posts) for number in range(10)), "the split message")
+        wait_for(
+            lambda: all(f"tank-{number}: celsius is 0" in str(pager.posts) for number in range(10)), "the split message"
+        )
 
         here.hw("alert", "ack", "rule:hot:long").good()
         here.hw("alert", "silence", "long", "--for", "4s").good()

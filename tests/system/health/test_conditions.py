@@ -191,7 +191,8 @@ def clock_step(scene: Scene) -> None:
 def expiring_certificate(scene: Scene) -> None:
     here = scene.enter(site())
     (here.folder / "client.pem").write_text(self_signed("plant", -80, 10))
-    scene.up(f"{TOPICS}stages: {{post: {{from: a, to: 'https://127.0.0.1:{free_port()}/#cert=client.pem'}}}}", on=here)
+    target = f"https://127.0.0.1:{free_port()}/#certificate=client.pem"
+    scene.up(f"{TOPICS}stages: {{post: {{from: a, to: '{target}'}}}}", on=here)
 
 
 def suspended_service(scene: Scene) -> None:

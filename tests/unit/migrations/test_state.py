@@ -8,7 +8,6 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import Any
-from unittest import mock
 
 import msgspec
 import pytest
@@ -296,10 +295,17 @@ def test_earlier_configurations_can_be_restored_with_their_files(tmp_path: Path)
     index.write_text(json.dumps({"configs": {OLDER_CONFIG: ["a.sql"], OLD_CONFIG: [OLDEST_RUN]}}))
     index.chmod(0o640)
     converted = ConvertedState(tmp_path, [*entries(), *((release_key(item.id), encoded(item)) for item in history)])
-    with mock.patch.object(files, "replace", wraps=files.replace) as write:
+    syncs, write = [], files.replace
+
+    def recording(path: Path, data: bytes, *, durable: bool, mode: int) -> None:
+        syncs.append(durable)
+        write(path, data, durable=durable, mode=mode)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(files, "replace", recording)
         for _ in range(2):
             converted.update_files()
-    assert [call.kwargs["durable"] for call in write.call_args_list] == [True]
+    assert syncs == [True]
     first, current = converted.state.releases.values()
     assert first.digest == first.spec.digest == config_digest(first.spec) and first.name == "eeeeeeee"
     assert current.digest == converted.state.spec.digest
@@ -352,6 +358,7 @@ def test_the_next_plan_says_that_the_division_changes(tmp_path: Path) -> None:
         (stage_unit(source="file:/logs/*.csv"), "text is read as UTF-8"),
         (stage_unit(lookups={"t": "csv:t.csv"}), "text is read as UTF-8"),
         (stage_unit("select '${label:hall}' as hall"), "a label is quoted"),
+        (stage_unit(rule=RuleSpec("r", by="id / 10.0")), "the rule is reset"),
         (stage_unit(source="mqtt://h/a"), "overdue by its learned interval"),
         (replace(stage_unit(), stage=StageSpec("in", ("parquet:a/",))), "`FIELD_text`"),
         (UnitSpec("main", "s", "task", ("sh", "-c", "hw --home x topic mend t"), "/"), "spelling of `hw`"),

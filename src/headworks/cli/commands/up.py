@@ -197,7 +197,7 @@ def _start(cli: CliContext, client: Client, loaded: Loaded | None, early: EarlyB
             with files_installed(cli, loaded) as installed:
                 if not options.has_run and early is None:
                     warn_of_topic_risks(cli, installed.spec)
-                    _warn_of_divisions(cli, installed.spec)
+                    _warn_of_results(cli, installed.spec)
                 start_with(client, installed, cli.working_copy.author if cli.working_copy else _user_name(), early)
                 planned = apply(cli, client, installed, again=options.again)
         replicas = submit_replicas(cli, installed)
@@ -223,14 +223,17 @@ def _print_upgrade_notes(cli: CliContext) -> None:
             cli.message(notes, "yellow")
 
 
-def _warn_of_divisions(cli: CliContext, spec: PlatformSpec) -> None:
-    """Print the queries whose division changes. A stopped platform applies them without a plan."""
+def _warn_of_results(cli: CliContext, spec: PlatformSpec) -> None:
+    """Print the changes of divisions and device lists. A stopped platform applies them without a plan."""
     if applied_from(cli.home).digest == spec.digest:
         return
     with suppress(Error, *LOOKUP_ERRORS):  # the platform reports a damaged store
         old = from_files(stored_state(cli.home))
         settings = plan(old, spec, redactor_for_plan(cli.home, old, spec)).settings if old else ()
-        changed = [setting for setting in settings if DIVISION_CHANGES in setting.warning]
+        lists = (".tags", ".hosts")
+        changed = [
+            item for item in settings if DIVISION_CHANGES in item.warning or (item.old and item.key.endswith(lists))
+        ]
         for line in setting_lines(changed, cli.display(sys.stderr)):
             cli.message(line)
 

@@ -46,7 +46,6 @@ from headworks.model.stage.record_counts import Outcome, RecordCounts
 from headworks.records.event_order import HISTORICAL, RETAINED, is_late, order_ms, queued_ms
 from headworks.records.frames import Frame
 from headworks.records.record_fields import RecordFields
-from headworks.records.sql.divisions import divides
 from headworks.records.truncation import is_marker
 from headworks.stage.alarms.alarm_text import Samples, alarm_detail, key_text, summary_of
 from headworks.stage.alarms.current_values import (
@@ -67,6 +66,7 @@ from headworks.stage.alarms.late_runs import GRACE_S, HeldVerdict, LateRun, is_r
 from headworks.stage.alarms.measurements import Measurements
 from headworks.stage.alarms.other_keys import with_latest, without_latest
 from headworks.stage.alarms.rule_hours import OFF_HOURS, RuleHours, Span
+from headworks.stage.alarms.rule_store import store_for, subject_settings
 from headworks.stage.alarms.silent_keys import silent_subjects
 from headworks.stage.alarms.split_fields import SplitFields
 from headworks.stage.alarms.subjects import TIMED_KEYS_MAX, UNTIMED, KeySubject, Timers
@@ -97,10 +97,8 @@ from headworks.stage.alarms.violations import (
 from headworks.stage.notices import Notices
 from headworks.stage.signals.device_time import AHEAD_S_MAX, arrival_ms_of
 from headworks.stage.transforms.late_keys import ClocksSetBack, LateKeys
-from headworks.stage.transforms.state_store import StateStore
 from headworks.stage.transforms.transform import Result
 from headworks.streams.log.record_batch import Record
-lazy from headworks.migrations.queries import former_spellings
 
 LISTED_S_MIN = 15.0  # even a brief alarm must last long enough to raise an alert
 PRECISION = 0.05  # times are stored after this fraction of the rule's duration, not with each record
@@ -117,8 +115,8 @@ class AlertRule:
         self._expressions_digest = spec.expressions_digest
         spec, self.latest = without_latest(spec, late_s)
         self._spec, self._topic, self._sql = spec, topic, Evaluator(spec)
-        settings = topic, spec.key, spec.by, spec.where, str(bool(spec.when)), *sorted(spec.labels)
-        self.store = _store_for(settings, spec.by)
+        settings = subject_settings(spec, topic, spec.by)
+        self.store = store_for(spec, topic)
         self._definition = digest(*settings, self._expressions_digest, spec.listed_labels, str(spec.hold_fields))
         self._judged_at: float | None = None  # during `judge_current`, whose records are older than their transitions
         self._hours = RuleHours(spec.calendar)
@@ -797,15 +795,3 @@ class AlertRule:
     def _alarm(self, key: bytes, subject: KeySubject) -> Alarm:
         name = None if key == _TOPIC else key_text(key[1:])
         return alarm_of(self._spec, self._topic, name, subject)
-
-
-def _store_for(settings: tuple[str, ...], by: str) -> StateStore:
-    """The state is valid while the settings, of which the third is `by`, are unchanged.
-
-    A migration may have turned a `/` in `by` into `//`. Only the state from before it has such a `/` without a mark.
-    """
-    if "/" not in by:
-        return StateStore(f"rule {digest(*settings)}")
-    former_kinds = {f"rule {digest(*settings[:2], spelling, *settings[3:])}" for spelling in former_spellings(by)}
-    mark = ("keeps remainders",) if divides(by) else ()
-    return StateStore(f"rule {digest(*settings, *mark)}", former_kinds)

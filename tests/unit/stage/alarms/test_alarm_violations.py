@@ -248,6 +248,7 @@ def test_a_rule_keeps_its_alarms_if_a_migration_has_converted_its_subject():
         return Rule(when="n > 5", by=by).rule.store
 
     stored_by_0_6 = f"rule {digest('readings', '', 'n / 100 || n // 7', '', 'True')}"
-    assert stored_by_0_6 in store_of("n // 100 || n // 7").valid_kinds & store_of("n / 100 || n // 7").valid_kinds
+    assert stored_by_0_6 in store_of("n // 100 || n // 7").valid_kinds
+    assert stored_by_0_6 not in store_of("n / 100 || n // 7").valid_kinds, "it may have truncated"
     assert store_of("n / 100").kind not in store_of("n // 100").valid_kinds, "an edit changes the subjects"
     assert store_of("n // 100").kind not in store_of("n / 100").valid_kinds

@@ -117,8 +117,6 @@ async def change(
         several.check_storage(app, release)
     redactor = await asyncio.to_thread(load_redactor, Path(context.home))
     before, after = [full_release(side) if side is not None else {} for side in (old, new)]
-    if new is not None and number != registry.apps[app].current:
-        validate_release.check_usable(new)
     if number and new is None:
         settings = _missing_plan("requested")
     else:
