@@ -15,6 +15,7 @@ import pytest
 from headworks.connectors.parquet.runtime.target import BUSY_FILES, ParquetTarget
 from headworks.errors import Error
 from headworks.history.files import arrow_calls
+from headworks.model.signals.validity import INVALID_HEADER
 from headworks.model.stage.positions import Position
 from headworks.stage.delivery import Delivery, halves
 from headworks.stage.interface import Ends
@@ -49,10 +50,10 @@ def test_fields_may_be_added_removed_or_null(tmp_path: Path) -> None:
 
 
 def test_a_field_that_was_text_stays_text_also_after_a_restart(tmp_path: Path) -> None:
-    values = [{"v": 1}, {"v": "off"}, {"v": 2}]
+    values = [{"v": "on"}, {"v": "off"}, {"v": 2}]
     files(tmp_path, values[:2])
     files(tmp_path, values)
-    assert column(tmp_path, "v") == ["1", "off", "2"]
+    assert column(tmp_path, "v") == ["on", "off", "2"]
 
 
 def test_large_integers_are_exact(tmp_path: Path) -> None:
@@ -67,10 +68,18 @@ def test_fields_called_time_and_key_have_columns_of_their_own(tmp_path: Path) ->
     assert column(tmp_path, "time")[0].timestamp() == TIME_MS / 1000
 
 
+def test_a_decimal_that_is_not_finite_is_null_and_keeps_its_meaning(tmp_path: Path) -> None:
+    files(tmp_path, [typed(f'{{"v":{text}}}', v="decimal") for text in ("1.5", '"Infinity"', '"NaN"')])
+    assert column(tmp_path, "v") == [Decimal("1.5"), None, None]
+    assert column(tmp_path, "v_text") == [None, "Infinity", None]
+    assert INVALID_HEADER in column(tmp_path, "headers")[2]
+
+
 def test_undecodable_bytes_are_preserved(tmp_path: Path) -> None:
     assert files(tmp_path, [Record(b"\xff", b"\0\0\0\0\1\xfe", (), TIME_MS), b"8.5"]) == {}
     assert column(tmp_path, "key") == ['{"base64":"/w=="}', "k"]
-    assert column(tmp_path, "value") == ['{"base64":"AAAAAAH+"}', "8.5"]
+    assert column(tmp_path, "value") == [None, 8.5]
+    assert column(tmp_path, "value_text") == ['{"base64":"AAAAAAH+"}', None]
 
 
 def test_a_stopping_stage_flushes_its_buffer(tmp_path: Path) -> None:
@@ -145,8 +154,6 @@ LONG = "1234567890.123456789012345678"
         ("json_null", "null", pa.string(), "null"),
         ("int32", "2.5", pa.float64(), 2.5),
         ("int32[]", "[[1],[2]]", pa.string(), "[[1],[2]]"),
-        ("decimal", '"NaN"', pa.string(), "NaN"),
-        ("decimal", '"Infinity"', pa.string(), "Infinity"),
         ("decimal", "1e999", pa.string(), "1E+999"),
         ("timestamp", '"infinity"', pa.string(), "infinity"),
         ("timestamp", '"2024-01-01T00:00:00.123456789"', pa.string(), "2024-01-01T00:00:00.123456789"),
