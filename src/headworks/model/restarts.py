@@ -10,7 +10,7 @@ from enum import Enum
 
 
 class OnChange(Enum):
-    """What a change of a field does to a running process."""
+    """The effect of a changed field on a running process."""
 
     RESTARTS = "restarts"  # the value is read only when a run starts
     IN_PLACE = "in place"  # its readers use the current spec

@@ -9,7 +9,7 @@ import pytest
 
 from headworks.streams.address import bootstrap_of
 from support import platform_versions as versions
-from support.cli import HW, Done, Site
+from support.cli import HW, Done, Site, site
 from support.ports import free_port
 from support.receivers import http_server
 from support.released_site import released_site
@@ -161,7 +161,12 @@ def test_a_platform_from_before_the_previous_release_must_be_stopped(tmp_path: P
         assert refused.code == 1 and "this platform runs Headworks 0.5.0; update it to 0.6.0 first" in refused.err
         assert_no_record_is_lost(here)
 
+        here.hw("backup", str(backup := tmp_path / "backup.tar.gz")).good()
         here.hw("down").good()
         assert NOTE in current_hw(here, "up", "-d", "--home", str(here.home)).good().err
         current_hw(here, "down").good()
         assert "RESULTS CHANGE\n  stages.double.sql" in current_hw(here, "up", str(here.folder), "-d").good().err
+
+    with site() as restored:
+        restored.hw("restore", str(backup), "--into", str(directory := restored.root / "moved")).good()
+        assert "RESULTS CHANGE\n  stages.double.sql" in restored.hw("up", str(directory), "--move", "-d").good().err

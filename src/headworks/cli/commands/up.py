@@ -225,11 +225,11 @@ def _print_upgrade_notes(cli: CliContext) -> None:
 
 def _warn_of_results(cli: CliContext, spec: PlatformSpec) -> None:
     """Print the changes of divisions and device lists. A stopped platform applies them without a plan."""
-    if applied_from(cli.home).digest == spec.digest:
-        return
     with suppress(Error, *LOOKUP_ERRORS):  # the platform reports a damaged store
         old = from_files(stored_state(cli.home))
-        settings = plan(old, spec, redactor_for_plan(cli.home, old, spec)).settings if old else ()
+        if old is None or old.digest == spec.digest:
+            return
+        settings = plan(old, spec, redactor_for_plan(cli.home, old, spec)).settings
         lists = (".tags", ".hosts")
         changed = [
             item for item in settings if DIVISION_CHANGES in item.warning or (item.old and item.key.endswith(lists))
