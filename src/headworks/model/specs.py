@@ -487,6 +487,11 @@ class AlertSettings(msgspec.Struct, frozen=True):
     # their URLs are also in `to`
     routes: tuple[AlertRoute, ...] = ()
 
+    @property
+    def unfiltered(self) -> list[str]:
+        """The URLs that receive every alert."""
+        return [url for url in self.to if not any(url in route.to for route in self.routes)]
+
 
 class OutboundSettings(msgspec.Struct, frozen=True):
     """How this node reaches other machines (`config/outbound.py`)."""

@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 
 from headworks.foundation.control_characters import last_state, one_line, plain, strip_controls
+from headworks.model.alarms.alerts import SEVERITIES
 from headworks.model.scheduling.trigger_input import EVENTS_TOPIC
 from headworks.names import instance_of, short, short_names
 
@@ -34,6 +35,7 @@ EVENT_LABELS = {
     "GaveUp": "will not be restarted",
     "LimitReached": "keeps failing",
 }
+REPORT = "Report"  # the kind of the items of a report's summary
 OPEN_ALERTS = {"AlertRaised", "AlertRepeated"}
 ALERTS = OPEN_ALERTS | {"AlertTaken", "AlertSolved"}
 _START = re.compile(
@@ -88,15 +90,25 @@ def alert_of(
             events.setdefault(instance_of(str(event.get("about", ""))), []).append(record)
         else:
             others.setdefault(str(record.get("topic", "")), []).append(record)
-    items = [_summarize_events(matched, home) for matched in events.values()] + [
-        _summarize_data(*entry) for entry in others.items()
-    ]
+    by_urgency = sorted(events.values(), key=lambda matched: urgency(matched[-1]["value"]))
+    items = [_summarize_events(matched, home) for matched in by_urgency]
+    items += [_summarize_data(*entry) for entry in others.items()]
     items = items or list(otherwise)
     subject = items[0].title + (f", and {len(items) - 1} more" if len(items) > 1 else "")
     subject = f"[{platform}@{host}] {' '.join(subject.split())}"
     if len(subject) > SUBJECT_CHARACTERS_MAX:
         subject = subject[: SUBJECT_CHARACTERS_MAX - 1] + "…"
     return Alert(platform, host, subject, items[:ITEMS_MAX], max(0, len(items) - ITEMS_MAX))
+
+
+def urgency(event: Record) -> tuple[int, int]:
+    """Sorts the events of a message: new alerts by severity, then reminders and other events, and recoveries last."""
+    kind, data = event["kind"], event.get("data") or {}
+    severity = data.get("severity")
+    rank = SEVERITIES.index(severity) if severity in SEVERITIES else len(SEVERITIES)
+    if kind == "AlertRaised" or (kind == "AlertRepeated" and data.get("recurrence")):
+        return 0, rank
+    return (2 if kind in ALERTS - OPEN_ALERTS else 1), rank
 
 
 def without_records(unit: str, after: Iterable[str]) -> list[Item]:
@@ -234,6 +246,10 @@ def _format_time(at: float) -> str:
 
 def short_forms(alert: Alert) -> Iterator[Alert]:
     """Yield ever shorter versions for chat services, dropping output lines first and then units."""
+    if any(item.kind == REPORT for item in alert.items):  # each item is a table, which is shown whole or not at all
+        for count in range(len(alert.items), -1, -1):
+            yield msgspec.structs.replace(alert, items=alert.items[:count])
+        return
     for lines in range(CHAT_LINES_MAX, 1, -1):
         yield _shorten(alert, CHAT_ITEMS_MAX, lines)
     for items in range(CHAT_ITEMS_MAX, -1, -1):

@@ -68,7 +68,7 @@ def test_records_are_selected_by_their_list_or_their_last_label_field(spec: Plat
 
 @pytest.mark.parametrize(("selector", "routed"), [("line=2", [1, 2, 3, 4]), ("line!=2", [0, 4, 5]), ("!line", [5])])
 def test_a_route_receives_an_alert_if_any_of_its_devices_matches(selector: str, routed: list[int]) -> None:
-    settings = AlertSettings(to=("url",), routes=(AlertRoute(("url",), labels=(selector,)),))
+    settings = AlertSettings(to=("chat", "url"), routes=(AlertRoute(("url",), labels=(selector,)),))
     waiting = withheld({problem.about: Alert(problem, 0, 0, 0) for problem in PROBLEMS}, settings, "url", 0)
     assert [index for index, problem in enumerate(PROBLEMS) if problem.about not in waiting] == routed
 

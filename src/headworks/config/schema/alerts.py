@@ -96,7 +96,9 @@ class Alerts(AppAlerts):
         "In a cluster, servers without this key use the destinations of the others.",
     )
     routes: list[NotificationRoute] = Field(
-        default=[], description="Destinations that receive only some alerts. Every matching route applies."
+        default=[],
+        description="Destinations that receive only some alerts. Every matching route applies. Without `to`, an alert "
+        "that matches no route takes them all.",
     )
     heartbeat: Text | None = Field(
         default=None,

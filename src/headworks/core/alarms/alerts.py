@@ -339,6 +339,7 @@ def event_data(alert: Alert) -> dict[str, Any]:
         "note": alert.note,
         "silenced": alert.is_silenced,
         "shared": problem.shared,
+        "recurrence": alert.is_recurrence,
         "until": problem.period and round(problem.period[1], 3),
     }
     data = {"failed": problem.failed, "since": round(alert.since_at, 3), "waiting": problem.waiting}

@@ -7,7 +7,7 @@ from math import inf
 from headworks.core.alarms.alerts import attended_groups, complete_groups
 from headworks.model.alarms.alerts import Alert, Problem
 from headworks.model.alarms.controls import has_labels
-from headworks.model.alarms.rules import split_alarm_id
+from headworks.model.alarms.rules import others_id, split_alarm_id
 from headworks.model.specs import AlertRoute, AlertSettings
 from headworks.names import short, split_node
 
@@ -16,10 +16,9 @@ CONFIRMATION_S = 20.0
 
 def withheld(alerts: Mapping[str, Alert], settings: AlertSettings, url: str, now: float) -> dict[str, float]:
     """The alerts that are not due at a destination, with the seconds until they escalate to it, or infinity."""
-    routes = _routes_to(settings, url)
     attended, waiting = attended_groups(alerts), dict[str, float]()
     groups = complete_groups(alerts)
-    delays_s = _delays_s(routes, alerts)
+    delays_s = _delays_s(settings, url, alerts)
     for id, alert in alerts.items():
         delay_s = delays_s[id]
         members = (alerts[member] for member in groups.get(id, ()))
@@ -34,7 +33,7 @@ def withheld(alerts: Mapping[str, Alert], settings: AlertSettings, url: str, now
 
 def escalates(problem: Problem, settings: AlertSettings, url: str) -> bool:
     """Whether a destination receives an alert only after a delay."""
-    return 0 < _delay_s(_routes_to(settings, url), problem) < inf
+    return 0 < _delay_s(_routes_for(problem, _routes_to(settings, url), _all_routes(settings))) < inf
 
 
 def unconfirmed(alerts: Mapping[str, Alert], started_at: float, uptime_s: float) -> set[str]:
@@ -46,7 +45,7 @@ def unconfirmed(alerts: Mapping[str, Alert], started_at: float, uptime_s: float)
 
 def receives_warnings(settings: AlertSettings, url: str) -> bool:
     """Whether a destination would hear that another one is failing."""
-    return any(_matches(route, Problem("", "")) for route in _routes_to(settings, url))
+    return bool(_routes_for(Problem("", ""), _routes_to(settings, url), _all_routes(settings)))
 
 
 def destination_name(settings: AlertSettings, url: str) -> str:
@@ -60,18 +59,34 @@ def _routes_to(settings: AlertSettings, url: str) -> list[AlertRoute]:
     return [route for route in settings.routes if url in route.to] or [AlertRoute((url,))]
 
 
-def _delays_s(routes: list[AlertRoute], alerts: Mapping[str, Alert]) -> dict[str, float]:
+def _all_routes(settings: AlertSettings) -> list[AlertRoute]:
+    return [AlertRoute(())] if settings.unfiltered else list(settings.routes)
+
+
+def _routes_for(problem: Problem, own: list[AlertRoute], all_routes: list[AlertRoute]) -> list[AlertRoute]:
+    """The routes of one destination that an alert takes. One that matches no route at all takes each of them."""
+    if any(_matches(route, problem) for route in all_routes):
+        return [route for route in own if _matches(route, problem)]
+    return own
+
+
+def _delays_s(settings: AlertSettings, url: str, alerts: Mapping[str, Alert]) -> dict[str, float]:
     """The shared alert of a flood has no labels, so it follows its members. Only it reports their recovery."""
-    delays_s = {id: _delay_s(routes, alert.problem) for id, alert in alerts.items()}
-    by_label = [route for route in routes if route.labels]
-    for alert in alerts.values() if by_label else ():
+    own, all_routes = _routes_to(settings, url), _all_routes(settings)
+    delays_s = {id: _delay_s(_routes_for(alert.problem, own, all_routes)) for id, alert in alerts.items()}
+    if not any(route.labels for route in settings.routes):
+        return delays_s
+    for id, alert in alerts.items():
+        if split_node(id)[0] == others_id(split_alarm_id(id)[0]):  # its members may all have routes
+            delays_s[id] = _delay_s([route for route in own if _matches(route, alert.problem)])
+    for id, alert in alerts.items():
         if (group := alert.problem.group) in delays_s:
-            delays_s[group] = min(delays_s[group], _delay_s(by_label, alert.problem))
+            delays_s[group] = min(delays_s[group], delays_s[id])
     return delays_s
 
 
-def _delay_s(routes: list[AlertRoute], problem: Problem) -> float:
-    return min((route.escalate_after_s for route in routes if _matches(route, problem)), default=inf)
+def _delay_s(routes: list[AlertRoute]) -> float:
+    return min((route.escalate_after_s for route in routes), default=inf)
 
 
 def _matches(route: AlertRoute, problem: Problem) -> bool:

@@ -47,7 +47,7 @@ def inherited_settings(own: AlertSettings, inherited: Declarations, usable: Cont
         if getattr(own, name) == getattr(AlertSettings(), name)
     }
     routes = [route for settings in declared for route in settings.routes]
-    unfiltered = [url for item in declared for url in item.to if not any(url in route.to for route in item.routes)]
+    unfiltered = [url for item in declared for url in item.unfiltered]
     if routes and unfiltered:  # another server may have a route for the same URL
         routes.append(AlertRoute(tuple(unfiltered)))
     return replace(own, to=urls, routes=tuple(routes), **delays)

@@ -36,7 +36,7 @@ from headworks.notifications.destinations import (
     parse_destination,
 )
 from headworks.notifications.mail import Mail
-from headworks.notifications.message import Alert, Item, alert_of, brief_form, digest_item
+from headworks.notifications.message import Alert, Item, alert_of, brief_form, digest_item, urgency
 from headworks.notifications.pagers import PagerDestination, incident_key, pager_request
 from headworks.notifications.webhook import FORMATS, Webhook
 from headworks.system.runs.causes import last_output
@@ -54,10 +54,11 @@ class Sender(NamedTuple):
 
     def deliver(self, url: str, batch: list[Notice], reached: set[str], *, is_brief: bool = False) -> None:
         """Send the start of a batch, or raise Undelivered. The notices that have to wait are removed from `batch`."""
-        destination = _resolve(self.home, url)
+        destination = resolve(self.home, url)
         if isinstance(destination, PagerDestination):
             self._page_each(destination, batch)
             return
+        batch.sort(key=lambda notice: urgency({"kind": notice.kind, "data": event_data(notice.alert)}))
         message = self._compose(batch)
         if (count := _items_that_fit(destination, message)) < len(message.items):
             del batch[count:]
@@ -94,7 +95,7 @@ class Sender(NamedTuple):
 def takes_digests(home: Path, url: str) -> bool:
     """Whether a destination is known not to be a pager."""
     try:
-        return not isinstance(_resolve(home, url), PagerDestination)
+        return not isinstance(resolve(home, url), PagerDestination)
     except Undelivered:
         return False
 
@@ -154,7 +155,7 @@ def send(home: Path, url: str, message: Alert, reached: set[str]) -> None:
 
     `reached` collects the mail recipients that have accepted it, so that the next attempt skips them.
     """
-    destination = _resolve(home, url)
+    destination = resolve(home, url)
     if isinstance(destination, WebDestination):
         _call_webhook(home, destination, message)
         return
@@ -174,7 +175,7 @@ def send(home: Path, url: str, message: Alert, reached: set[str]) -> None:
 
 def ping(home: Path, url: str) -> None:
     """Send a heartbeat, or raise Undelivered."""
-    destination = _resolve(home, url)
+    destination = resolve(home, url)
     if not isinstance(destination, WebDestination):
         raise Undelivered("the URL must begin with http:// or https://")
     _call_webhook(home, destination, None)
@@ -185,8 +186,8 @@ def _call_webhook(home: Path, destination: WebDestination, message: Alert | byte
     Webhook(url, headers, form, message, ca=destination.ca, outbound=read_outbound(home)).send(ATTEMPT_TIMEOUT_S)
 
 
-def _resolve(home: Path, url: str) -> Destination:
-    """Secrets are read for each attempt, so a rotation needs no restart."""
+def resolve(home: Path, url: str) -> Destination:
+    """Parse a configured URL. Its secrets are read for each attempt, so a rotation needs no restart."""
     prefix = APPRISE if url.startswith(APPRISE) else ""
     try:
         return parse_destination(prefix + expand_url(str(home), url.removeprefix(prefix)))

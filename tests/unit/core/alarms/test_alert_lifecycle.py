@@ -157,8 +157,29 @@ def test_a_flood_neither_displaces_nor_delays_other_alerts():
     assert [len(node.notices()), len(node.notices())] == [1, GROUPED_MAX]
 
 
+def test_an_alert_that_matches_no_route_takes_them_all():
+    routes = AlertRoute(("crew",), rules=("hot",)), AlertRoute(("manager",), rules=("cold",), escalate_after_s=60.0)
+    settings, node = replace(SETTINGS, to=("crew", "manager"), routes=routes), Node()
+    node.check(0, HOT, replace(HOT, about="rule:cold:a"), replace(HOT, about="hall/db"))
+    assert withheld(node.state.alerts, settings, "crew", START + 45) == {"rule:cold:a": inf}
+    waiting = withheld(node.state.alerts, settings, "manager", START + 45)
+    assert waiting == {HOT.about: inf, "rule:cold:a": 15, "hall/db": 15}
+    assert receives_warnings(settings, "crew")
+
+
+@pytest.mark.parametrize(("line", "recipients"), [("1", ["one"]), ("3", ["one", "two"])])
+def test_a_flood_goes_where_its_members_go(line, recipients):
+    routes = AlertRoute(("one",), labels=("line=1",)), AlertRoute(("two",), labels=("line=2",))
+    settings = replace(SETTINGS, to=("one", "two"), routes=routes)
+    member = replace(HOT, group=OTHERS.about, labels={"line": line})
+    alerts = {problem.about: Alert(problem, START, START, START) for problem in (member, OTHERS)}
+    assert [url for url in settings.to if not withheld(alerts, settings, url, START)] == recipients
+
+
 def test_only_a_matching_and_unacknowledged_alert_escalates():
-    settings = replace(SETTINGS, routes=(AlertRoute(("url",), ("critical",), ("h*",), 60.0),))
+    settings = replace(
+        SETTINGS, to=("another url", "url"), routes=(AlertRoute(("url",), ("critical",), ("h*",), 60.0),)
+    )
     taken, cold = replace(HOT, about="rule:hot:taken"), replace(HOT, about="rule:cold:a")
     problems = (HOT, taken, cold, replace(HOT, about="rule:humid:a", severity="info"), replace(HOT, about="hall/db"))
     node = Node()

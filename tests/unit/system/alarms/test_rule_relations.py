@@ -28,6 +28,7 @@ stages:
   clean: {from: raw, to: readings}
   other: {from: 'mqtt://127.0.0.1/b/#', to: unwatched}
 alerts:
+  to: http://127.0.0.1/all
   routes:
     - {to: 'http://127.0.0.1/critical', severity: critical}
     - {to: 'http://127.0.0.1/low', rules: low}
@@ -66,7 +67,7 @@ def test_an_outage_reaches_the_routes_of_the_rules_that_it_blinds(
     problem = with_rule_relations({id: Problem(id, "text", devices=devices)}, state)[id]
     settings = state.spec.alerts
     reached = [url for url in settings.to if not withheld({id: Alert(problem, 0, 0, 0)}, settings, url, 1)]
-    assert [url.rpartition("/")[2] for url in reached] == expected.split()
+    assert [url.rpartition("/")[2] for url in reached] == ["all", *expected.split()]
 
 
 def test_a_changed_label_is_reported_until_the_rule_restarts(state: State, tmp_path: Path) -> None:

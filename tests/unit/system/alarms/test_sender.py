@@ -30,6 +30,25 @@ def test_every_format_links_to_the_alert_outside_code_blocks(tmp_path, name):
     assert LINK in FORMATS[name].encode(message(tmp_path)).decode().rpartition("```")[2]
 
 
+@pytest.mark.parametrize("is_recurrence", [False, True])
+def test_the_most_severe_new_alarm_leads_the_message(tmp_path, is_recurrence):
+    def notice(kind, severity, *, again=False):
+        text = f"{kind} {severity}" + " again" * again
+        alert = Alert(Problem(f"rule:r:{text}", text, severity=severity), 1, 1, 1, is_recurrence=again)
+        return Notice(kind, alert, text, 1)
+
+    leader = notice("AlertRepeated" if is_recurrence else "AlertRaised", "critical", again=is_recurrence)
+    warning, reminder = notice("AlertRaised", "warning"), notice("AlertRepeated", "critical")
+    recovery = notice("AlertSolved", "critical")
+    with http_server() as receiver:
+        batch = [recovery, reminder, warning, leader]
+        sender.Sender(tmp_path, "plant", Redactor([]), "", "", "").deliver(receiver.url, batch, set())
+    (post,) = receiver.posts
+    assert post.body["subject"].endswith(f"] {leader.text}, and 3 more")
+    assert batch == [leader, warning, reminder, recovery]
+    assert [item["title"] for item in post.body["items"]] == [item.text for item in batch]
+
+
 def test_a_device_cannot_mention_or_link_in_a_chat(tmp_path):
     body = FORMATS["slack"].encode(message(tmp_path, "@channel [a](b)")).decode()
     assert "channel" in body and "@channel" not in body and "](" not in body
