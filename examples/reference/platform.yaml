@@ -82,6 +82,7 @@ reports:                        # totals from a topic's history; see `hw report`
     by: [line]
     per: shift
     period: 7d                  # the default range
+    send: false                 # true: after each period, or a period such as `month`; to `to`, or else `alerts.to`
     day_starts: "06:00"
     hold: 5m                    # how long a reading is valid; default: by the kind of each signal
     bands: {peak: {days: Mo-Fr, start: "08:00", stop: "20:00"}, off-peak: otherwise}
@@ -243,7 +244,7 @@ classes:                        # settings that units inherit and can override
   ready-by-page: {ready: {http: "http://127.0.0.1:${port}/", status: 200}}
 
 topics:                         # available to any Kafka client at $HEADWORKS_BOOTSTRAP; inspect them with `hw topic`
-  payloads: {retention: 30d}
+  payloads: {retention: 30d, history: 730d}   # `history` adds an archive, the stage archive-payloads
   levels:
     partitions: 2               # maximum parallelism of a consumer group; can only be increased
     replicas: 1                 # replication factor; always 1 on the embedded broker

@@ -6,7 +6,7 @@ vars:
   plc_port: 15502           # change it if the port is in use
 
 topics:
-  readings: {retention: 2d}
+  readings: {retention: 2d, history: 730d}  # the stage `archive` keeps the history
 
 stages:                     # collect, transform and store records without code
   pumps:
@@ -22,15 +22,13 @@ stages:                     # collect, transform and store records without code
     to: readings
     depends_on: {plc: ready}
 
-  archive: {from: readings, to: "parquet:${data_dir}/?merge=daily&retention=730d", data: true}
-
   averages:
     from: readings
     window: 1m
     sql: select key, avg(level) as level, count(*) as readings from records where quality = 'good' group by key
     to: minutes
 
-alerts:                     # add `to: smtp://…` to be notified
+alerts:                     # mail.yaml sends them, and the report
   rules:
     high-level: {topic: readings, when: level > 3, until: level < 2.5, message: "{key}: the tank is at {level:.1f} m"}
 

@@ -56,7 +56,7 @@ def test_example_prints_the_documented_output(label: str) -> None:
 def test_readme_configuration_is_valid() -> None:
     with follower() as user:
         user.follow(blocks(ROOT / "README.md")[0])
-        assert "valid, 4 units" in user.hw("validate", str(user.folder))
+        assert "valid, 5 units" in user.hw("validate", str(user.folder))
 
 
 def test_enough_pages_have_executed_examples() -> None:

@@ -39,4 +39,5 @@ build_env: {INDEX_TOKEN: "${secret:index:-none}"}   # for build and test command
 test: [[python3, --version]]
 shared: [reports.db, archive/]      # persist across releases as symlinks into ${data_dir}
 skip_ignored: true                  # omit the files that Git ignores
+per_node_files: false               # true: confirms that each node has its own copy of these files
 keep: 3                             # number of releases to keep

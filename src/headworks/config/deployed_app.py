@@ -20,6 +20,7 @@ import msgspec
 
 from headworks.config.building.build_env import resolve_build_env
 from headworks.config.building.declared import Declared
+from headworks.config.building.divided_files import check_divided_files
 from headworks.config.building.host_checks import Checks
 from headworks.config.installation import installed
 from headworks.config.loading import Loading, LoadingApp
@@ -255,6 +256,10 @@ class _AppLoading(Loading):
         elif isinstance(settings, Application):
             self.settings = self._resolve_settings(app, settings)
         return settings, zone
+
+    def check_deployment(self) -> None:
+        if self.settings is not None and not self.settings.per_node_files and self.around.migration is None:
+            check_divided_files(self.units.values(), self.settings.shared, self.constants["data_dir"], self.around.home)
 
     def may_run_here(self, unit: UnitSpec) -> bool:
         return self.around.may_run_here(unit)

@@ -17,7 +17,7 @@ from functools import cached_property
 
 import msgspec
 
-from headworks.config.building.alert_rules import RuleStage, stages_of_rules, stages_of_triggers, with_topic_devices
+from headworks.config.building.alert_rules import stages_of_rules, stages_of_triggers, with_topic_devices
 from headworks.config.building.alerts import build_alerts
 from headworks.config.building.broker import build_broker
 from headworks.config.building.build import build_pools, build_unit
@@ -32,6 +32,7 @@ from headworks.config.building.data import DEFAULT_DATA_DIR, check_data, data_di
 from headworks.config.building.data_triggers import check_topics
 from headworks.config.building.declared import Declared, NamedCalendars
 from headworks.config.building.host_checks import Checks, check_host
+from headworks.config.building.implied_units import ImpliedUnit, history_stages, report_tasks
 from headworks.config.building.outbound import build_outbound
 from headworks.config.building.policies import time_zone
 from headworks.config.building.proxy import detect_stateful
@@ -197,7 +198,7 @@ class Loading:
         self.names: set[str] = set()
         self.topics: dict[str, TopicSpec] = {}
         self.volumes: list[DeclaredVolume] = []
-        self.rule_stages: list[RuleStage] = []  # of the current app
+        self.implied: list[ImpliedUnit] = []  # of the current app
         self.shared_topics: tuple[str, ...] = ()
         self.zone = "UTC"
         self.console: ConsoleSpec | None = None
@@ -248,7 +249,7 @@ class Loading:
                     directory = os.path.join(app.folder, os.path.expanduser(settings.apps_directory))
                     self.apps_directory = os.path.normpath(directory)
             self._units_of(app, zone)
-            self._add_rule_stages(app, zone)
+            self._add_implied_units(app, zone)
             self._check_unused(app)
         for name, (declared, spec) in self.units.items():
             streams = self.streams if spec.uses_topics else spec.streams
@@ -265,10 +266,14 @@ class Loading:
         check_topics(self.units.values(), self.topics)
         check_stages(self.units.values(), self.topics)
         check_data(self.units.values(), self.constants.get("data_dir", ""))
+        self.check_deployment()
         local = [pair for pair in self.units.values() if self.may_run_here(pair[1])]
         check_host(local, self.checks, self._extras(engines, [spec for _, spec in local]))
         self.report.raise_errors()
         return self._build_result(engines)
+
+    def check_deployment(self) -> None:
+        """The checks that apply only to a deployed app."""
 
     def _extras(self, engines: dict[str, str], units: list[UnitSpec]) -> Iterator[str]:
         """Lazy, because only the hint for a missing extra needs them."""
@@ -351,6 +356,7 @@ class Loading:
         inherited = self.calendars.get(MAIN, NamedCalendars())
         self.calendars[app.name] = build_calendars(declared, settings.calendars, settings.blackouts, inherited)
         dated = msgspec.structs.replace(declared, zone=zone, calendars=self.calendars[app.name])
+        self.implied = [*history_stages(declared, settings.topics), *stages_of_rules(dated, settings.alerts.rules)]
         if isinstance(settings, Platform):
             if settings.platform is None and "platform" not in invalid:
                 self.report.add(app.tree.location, "the platform has no name", "add a line such as `platform: plant-7`")
@@ -366,13 +372,13 @@ class Loading:
             self.console = build_console(declared, settings.console)
             self.shifts = build_timetable(dated, ("shifts",), settings.shifts)
             self.reports = build_reports(dated, settings.reports)
+            self.implied += report_tasks(declared, settings.reports, self.reports, self.shifts, self.alerts)
             self.dashboards = build_dashboards(declared, settings.dashboards, self.reports)
             self.streams = build_streams(declared, settings.engines.streams, self.checks)
             self.store = build_store(declared, settings.engines.store, self.checks)
             self.values = build_values(declared, self.binder.engine(declared, "values", settings.engines.values))
             self.broker = build_broker(declared, settings.broker, self.streams, self.checks)
             check_shared_topics(declared, settings.shared_topics)
-        self.rule_stages = list(stages_of_rules(dated, settings.alerts.rules))
         self.volumes += build_volumes(declared, settings.volumes)
         external = not self.streams.startswith("embedded")
         for topic in build_topics(declared, settings.topics, self.topics, self.checks.home, external=external):
@@ -480,17 +486,21 @@ class Loading:
         declared = Declared(app.name, name, kind, location, unit, settings, invalid, zone, context, calendars)
         declared, unit_bindings = self.binder.bind(declared)
         self.units.setdefault(declared.full_name, (declared, self.binder.apply(self.built(declared), unit_bindings)))
-        self.rule_stages += stages_of_triggers(declared)
+        self.implied += stages_of_triggers(declared)
 
-    def _add_rule_stages(self, app: LoadingApp, zone: str) -> None:
-        for name, location, settings, rule, topic, late_s in self.rule_stages:
+    def _add_implied_units(self, app: LoadingApp, zone: str) -> None:
+        for section, name, location, settings, complete, topic in self.implied:
+            if topic is not None:
+                self.topics.setdefault(topic.name, topic)
+            if (full_name := f"{app.name}/{name}") in self.names:
+                hint = "it is generated from this key; remove one of the two, or rename the other unit"
+                self.report.add(location, f"duplicate unit name `{name}`", hint)
+                continue
             self._check_name(app, name, location)
-            self.topics.setdefault(topic.name, topic)
             unit = with_class(settings, app.classes, self.report, app.below_units)
-            self._add_unit(app, "stages", (name, location), unit, zone)
-            declared, spec = self.units[f"{app.name}/{name}"]
-            stage = spec.stage and msgspec.structs.replace(spec.stage, rule=rule, late_s=late_s)
-            self.units[spec.full_name] = declared, msgspec.structs.replace(spec, stage=stage)
+            self._add_unit(app, section, (name, location), unit, zone)
+            declared, spec = self.units[full_name]
+            self.units[full_name] = declared, complete(spec)
 
     def _expand_recipes(self, app: LoadingApp) -> None:
         """File-level `env` and `env_file` are left out: a change to them must not restart a database."""

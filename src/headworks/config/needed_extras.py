@@ -49,7 +49,7 @@ def platform_extras(platform: PlatformSpec) -> set[str]:
     for address in platform.engines.values():
         needed.update(extra for extra in ("kafka", "redis") if address.startswith(extra))
         needed.add(CLIENTS.get(address.partition("://")[0], ("", ""))[0])
-    if any(url.startswith(APPRISE) for url in platform.alerts.to):
+    if any(url.startswith(APPRISE) for url in (*platform.alerts.to, *(report.to for report in platform.reports))):
         needed.add("apprise")
     if platform.dashboards and any(map(_has_local_archive, platform.units.values())):  # trends read them
         needed.add("query")

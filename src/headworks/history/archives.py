@@ -45,8 +45,7 @@ def archive_of_topic(home: Path, platform: PlatformSpec, topic: str) -> ParquetA
 def required_archive(home: Path, platform: PlatformSpec, topic: str) -> ParquetArchive:
     """`archive_of_topic`, which raises NotFound."""
     if (archive := archive_of_topic(home, platform, topic)) is None:
-        stage = f'{{from: {topic}, to: "parquet:${{data_dir}}/", data: true}}'
-        hint = f"add a stage on this node that copies the topic unchanged: {stage}"
+        hint = f"add `history: 730d` to the topic {topic}"
         if archived := sorted(topic_archives(platform.units.values())):
             hint = f"the archived topics are {', '.join(archived)[:500]}; for another, {hint}"
         raise NotFound(f"cannot find an archive of the topic {topic}", hint=hint)

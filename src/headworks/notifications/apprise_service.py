@@ -19,7 +19,7 @@ from headworks.foundation import installer
 from headworks.foundation.outbound import Outbound
 from headworks.notifications.chat_text import inert
 from headworks.notifications.delivery import Undelivered
-from headworks.notifications.message import Alert
+from headworks.notifications.message import REPORT, Alert, Item
 
 INVALID_URL, NOTHING_SENT = 3, 4  # the child's exit statuses
 SMS_CHARS_MAX = 160
@@ -32,7 +32,7 @@ def send(url: str, alert: Alert, outbound: Outbound, timeout_s: float) -> None:
     """Make one attempt, with only titles and links: text messages and pagers have little room."""
     if not extras.is_installed("apprise"):
         raise Undelivered("Apprise is not installed", hint=f"run `{installer.install_command('apprise')}`")
-    items = [(item.title, item.link or "") for item in alert.items]
+    items = [(_text_of(item), item.link or "") for item in alert.items]
     request = json.dumps([url, f"{alert.platform}@{alert.host}", items, _notify_type(alert)]).encode()
     with tempfile.TemporaryDirectory() as directory:
         environment = {**os.environ, **outbound.variables(os.environ, Path(directory))}
@@ -50,6 +50,10 @@ def send(url: str, alert: Alert, outbound: Outbound, timeout_s: float) -> None:
         raise Undelivered("Apprise reported success, but sent nothing", hint=hint, is_refusal=True)
     if child.returncode:  # an outage and a refusal look the same
         raise Undelivered("Apprise could not deliver the message", hint=hint, again=True, is_refusal=True)
+
+
+def _text_of(item: Item) -> str:
+    return "\n".join([item.title, *item.output]) if item.kind == REPORT else item.title
 
 
 def _notify_type(alert: Alert) -> str:

@@ -118,10 +118,10 @@ def test_two_siemens_controllers_are_charted_and_combined_only_while_both_are_fr
         stages = f"""
   outflow: {{from: "s7://127.0.0.1:{second}?slot=1", tags: csv:tags.csv, to: readings}}
   balance: {{from: readings, to: losses, late: 2s, sql: "select {loss} as loss from records where key = 'device'"}}
-  archive:"""
+console:"""
         rule = f'alerts: {{rules: {{leak: {{topic: readings, key: device, late: 2s, when: "{loss} > 5"}}}}}}\n'
         file = here.folder / "platform.yaml"
-        file.write_text(file.read_text().replace("\n  archive:", stages) + rule)
+        file.write_text(file.read_text().replace("\nconsole:", stages) + rule)
         with snap7_server(second, {1: b"\0\x14"}):
             here.hw("up", ".", "--wait").good()
             wait_for(lambda: newest_loss() == '{"loss":10}', "the difference")

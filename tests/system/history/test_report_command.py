@@ -2,6 +2,7 @@
 
 import csv
 import io
+import re
 import zipfile
 from datetime import UTC, datetime, timedelta
 from email import message_from_bytes, policy
@@ -18,12 +19,14 @@ from headworks.historian.queries.tables import TableCatalog
 from headworks.roles import check_topic
 from support.cli import site
 from support.ports import free_port
+from support.receivers import http_server
 from support.waiting import wait_for
 
 PLATFORM = """
 zone: Europe/Berlin
 topics: {readings: {retention: forever}}
 stages: {archive: {from: readings, to: "parquet:archive/"}}
+alerts: {to: ["smtp://127.0.0.1:%(mail)d?to=ops@example.org", "%(chat)s"]}
 reports:
   energy:
     topic: readings
@@ -31,13 +34,15 @@ reports:
     by: hall
     hold: 2d
     measures: {kwh: {increase: kwh, unit: kWh}}
-    to: "smtp://127.0.0.1:%d?to=a@example.org,b@example.org"
+    to: "smtp://127.0.0.1:%(mail)d?to=a@example.org,b@example.org"
   used: {topic: readings, keys: "utility*", measures: {kwh: {sum: used}}}
   compared:
     topic: readings
     keys: m1
     hold: 2d
     measures: {kwh: {increase: kwh}, before: {previous: kwh}, change: {formula: kwh - before}}
+  daily: {topic: readings, keys: m1, hold: 2d, send: true, measures: {kwh: {increase: kwh}}}
+  young: {topic: readings, keys: m1, per: month, period: 3660d, measures: {kwh: {increase: kwh}}}
   chatter: {topic: logs, hold: forever, measures: {lines: {count: key}}}
 tasks:
   monthly: {command: [hw, report, energy, --last, month, --send], trigger: {cron: 0 7 1 * *}}
@@ -59,9 +64,9 @@ def plant():
     server = Controller(Mailbox(), hostname="127.0.0.1", port=free_port())
     server.start()
     try:
-        with site() as here:
+        with http_server() as chat, site() as here:
             (here.folder / "meters.csv").write_text(f'meter,hall\nm1,"{FORMULA}"\nm2,"{FORMULA}"\n')
-            here.up(PLATFORM % server.port)
+            here.up(PLATFORM % {"mail": server.port, "chat": chat.url})
             start = datetime(2026, 2, 28, 23, tzinfo=UTC)
             rows = [
                 f"{start + timedelta(hours=hour):%FT%TZ},{key},{5000 + hour}\n"
@@ -73,7 +78,7 @@ def plant():
             (here.folder / "new.csv").write_text(f"time,key,kwh\n2026-03-31T22:00:00Z,m1,{5000 + 31 * 24 - 1}\n")
             options = "--csv", "new.csv", "--key-column", "key", "--field", "time=time", "--field", "kwh=kwh"
             here.hw("topic", "produce", "readings", *options).good()
-            yield here, server.handler
+            yield here, server.handler, chat
     finally:
         server.stop()
 
@@ -89,7 +94,7 @@ def sheet_rows(workbook, number=1):
 
 
 def test_every_outlet_has_the_same_cells(plant):
-    here, _ = plant
+    here = plant[0]
     expected = [(48, 1), (23, 0.5), (24, 0.5)]
     document = here.hw("report", "energy", *RANGE, "--json").good().json
     assert [(row["kwh"], row["coverage"]) for row in document["rows"]] == expected
@@ -113,7 +118,7 @@ def test_a_query_compares_with_a_period_before_its_range(plant):
 
 
 def test_a_load_keeps_outages_and_records_its_interval(plant):
-    here, _ = plant
+    here = plant[0]
     rows = [("06:00", "10,192"), ("12:00", "999,0"), ("18:00", "I/O Timeout,192"), ("00:00", "20,192")]
     lines = (f"2026-01-0{5 + (at == '00:00')} {at},{cells}\n" for at, cells in rows)
     (here.folder / "utility.csv").write_text("".join(["time,used,status\n", *lines]))
@@ -125,10 +130,30 @@ def test_a_load_keeps_outages_and_records_its_interval(plant):
     assert (row["kwh"], row["coverage"], row["notes"]) == (30, 0.5, "")
 
 
+def mails_about(mailbox, subject):
+    return [(recipients, mail) for recipients, mail in mailbox if mail["Subject"].startswith(subject)]
+
+
+def test_each_period_is_sent_where_the_alerts_go(plant):
+    here, mailbox, chat = plant
+    here.hw("backfill", "report-daily", "2026-03-30T00:00+02:00", "2026-03-30T12:00+02:00").good()
+    subject = "daily: 2026-03-29"
+    (post,) = wait_for(lambda: [post for post in chat.posts if post.body["subject"] == subject], "the chat message")
+    ((recipients, mail),) = mails_about(mailbox, subject)
+    assert recipients == ["ops@example.org"] and len(list(mail.iter_attachments())) == 1
+    for text in (post.body["text"], mail.get_body(["plain"]).get_content()):
+        assert re.search(r"Kwh +23 +24", text), text
+
+
+def test_the_default_range_begins_with_the_history(plant):
+    rows = plant[0].hw("report", "young", "--json").good().json["rows"]
+    assert rows[0]["time"] in ("2026-01-01T00:00:00+01:00", "2026-03-01T00:00:00+01:00")  # a load adds January
+
+
 def test_a_task_mails_the_month_before_its_scheduled_time(plant):
-    here, mailbox = plant
+    here, mailbox, _ = plant
     here.hw("backfill", "monthly", "2026-03-31", "2026-04-02").good()
-    ((recipients, mail),) = wait_for(lambda: mailbox, "the mail")
+    ((recipients, mail),) = wait_for(lambda: mails_about(mailbox, "energy"), "the mail")
     assert recipients == ["a@example.org", "b@example.org"]
     assert mail["Subject"] == "energy: 2026-03-01 to 2026-03-31 (with warnings)"
     assert "1,415*" in mail.get_body(["plain"]).get_content()

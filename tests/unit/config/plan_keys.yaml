@@ -129,6 +129,8 @@
   at: topics.t
   with: {schema: a.json}
   set: {partitions: 2, durability: each, compact: true, accepts: 1, attempts: 2, device_labels: line, per_node: true, backoff: 5s}
+- {section: Topic, at: topics.t, with: {history: 1d}, set: {history: 2d}, as: {history: to}}
+- {section: ReportSettings, at: reports.r, with: {topic: t, measures: {m: {sum: v}}, to: "smtp://h?to=a@b", send: day}, set: {send: week}, as: {send: command}}
 - {section: Topic, at: topics.t, file: {engines: {streams: "kafka://k:9092"}}, set: {replicas: 2, settings: {segment.ms: "1000"}}}
 - {section: Retention, at: topics.t.retention, with: {time: 1d}, set: {time: 2d, size: 1GB}, as: {time: retention}}
 - section: RecordSchema

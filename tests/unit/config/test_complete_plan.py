@@ -34,6 +34,7 @@ RELEASE_KEYS = {  # the new value, and the line of `hw deploy --plan`
     "Platform.test": ([["make", "check"]], "test: (none) → make check"),
     "Platform.shared": (["uploads/"], "shared: (none) → uploads/"),
     "Platform.skip_ignored": (False, "skip_ignored: (none) → false"),
+    "Platform.per_node_files": (True, "per_node_files: false → true"),
     "Platform.keep": (2, "keep: 3 → 2"),
     "Platform.secrets": ({"db": "generate"}, "secrets.db: (none) → generate"),
     "Unit.test": ([["true"]], "services.web.test: (none) → true"),

@@ -52,9 +52,10 @@ def test_adding_data_to_an_app_neither_moves_nor_restarts_anything(tmp_path: Pat
     assert run_digest(before) == run_digest(after) and after.data is not None
 
 
-def test_a_movable_unit_that_uses_the_data_directory_gets_a_warning(tmp_path: Path) -> None:
-    (warning,) = app(tmp_path, "node: any", "node: any").warnings
-    assert "`db` uses `${data_dir}` and may move" in warning.message
+def test_a_movable_unit_that_uses_the_data_directory_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(ConfigError) as error:
+        app(tmp_path, "node: any", "node: any")
+    assert "`db` uses `${data_dir}` and may move" in error.value.errors[0].message
     assert not app(tmp_path, "node: north, data: true", "node: every, data: true").warnings
 
 

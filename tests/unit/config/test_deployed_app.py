@@ -9,6 +9,7 @@ from headworks.config.deployed_app import LoadedApp, PlatformContext, app_name, 
 from headworks.config.reading.diagnostics import ConfigError, errors_of
 from headworks.errors import Error
 from headworks.home import watched_path
+from headworks.migrations.app_files import StoredFiles
 from headworks.model.cluster.placement import Needs
 from headworks.model.digests import run_digest
 from headworks.model.scheduling.triggers import File
@@ -238,3 +239,30 @@ def test_one_command_needs_no_outer_list(tmp_path: Path, key: str) -> None:
         with pytest.raises(ConfigError) as caught:
             read(name, value)
         assert errors_of(caught.value)[0].hint == "[pytest, -q]"
+
+
+def shared_app(web: str, worker: str, *more: str) -> str:
+    services = f"services: {{web: {{command: [web], {web}}}, worker: {{command: [work], {worker}}}}}"
+    return "\n".join(["app: shop", "shared: [uploads/]", services, *more])
+
+
+@pytest.mark.parametrize(
+    ("web", "worker"),
+    [("node: every", ""), ("node: any", ""), ("node: {role: web}", ""), ("node: a", "node: b"), ("", "node: b")],
+)
+def test_shared_files_are_not_divided_among_nodes_unless_the_app_says_so(tmp_path: Path, web: str, worker: str) -> None:
+    with pytest.raises(ConfigError) as error:
+        load(tmp_path / "refused", shared_app(web, worker))
+    (problem,) = error.value.errors
+    assert "separate copy of the shared `uploads/`" in problem.message and "per_node_files: true" in problem.hint
+    assert load(tmp_path / "confirmed", shared_app(web, worker, "per_node_files: true")).settings.per_node_files
+    stored = PlatformContext(PLATFORM, str(tmp_path), migration=StoredFiles())
+    assert load_app(place(tmp_path, text=shared_app(web, worker)), stored, Checks()).settings.shared == ["uploads/"]
+
+
+@pytest.mark.parametrize(("web", "worker"), [("", ""), ("node: a", "node: a"), ("", "node: local")])
+def test_a_stage_elsewhere_that_uses_no_shared_file_is_accepted(tmp_path: Path, web: str, worker: str) -> None:
+    stage = "stages: {copy: {from: orders, to: %s, node: every}}"
+    assert "shop/copy" in load(tmp_path, shared_app(web, worker, stage % "copies")).spec.units
+    with pytest.raises(ConfigError):
+        load(tmp_path / "other", shared_app(web, worker, stage % "'sqlite:uploads/orders.db?table=orders'"))

@@ -87,7 +87,7 @@ def test_every_key_is_described_and_appears_in_the_example(shape: type[Section])
 
 def test_the_example_is_valid_and_runs_here(tmp_path: Path) -> None:
     loaded = load(EXAMPLE, checks=Checks.here(tmp_path))
-    assert len(loaded.spec.units) == 19
+    assert len(loaded.spec.units) == 20
 
 
 @pytest.mark.parametrize("file", sorted(set(FILES.values())))

@@ -9,10 +9,12 @@ from xml.etree import ElementTree
 from headworks.foundation.redact import Redactor
 from headworks.historian.reports.display import TextTable, percent_text
 from headworks.historian.reports.documents import file_content
-from headworks.historian.reports.mailing import letter_of
 from headworks.historian.reports.running import finished
+from headworks.historian.reports.sending import letter_of, message_of
 from headworks.historian.reports.serving import response_body
 from headworks.historian.reports.summary import GROUPS_MAX, Value, summary_of
+from headworks.model.specs import ConsoleSpec, PlatformSpec
+from headworks.notifications.webhook import FORMATS
 from support.reports import DAY, HOUR, computed, local, measure, report_of
 
 FEBRUARY, MARCH, APRIL = (local(f"2026-0{month}-01") for month in (2, 3, 4))
@@ -123,3 +125,13 @@ def test_reports_with_sql_or_without_rows_have_a_summary(history):
     empty = summarized(history, KWH, patterns=("nobody-*",))
     assert "no matching readings" in letter_of(empty).text
     assert all(finished(file_content(item, "xlsx")) for item in (report, empty))
+
+
+def test_a_chat_gets_whole_tables_as_far_as_they_fit(history):
+    history.archive(*({"key": f"meter-{number:02}", "time": MARCH, "kw": number} for number in range(40)))
+    platform = PlatformSpec("plant", {}, console=ConsoleSpec(url="https://plant.example/"))
+    message = message_of(platform, summarized(history, KWH))
+    slack, discord = (FORMATS[name].encode(message).decode() for name in ("slack", "discord"))
+    assert "579,540" in slack and "meter-01" in slack and "meter-39" in slack
+    assert len(discord) <= 2000 and "579,540" in discord and ("meter-01" in discord) == ("meter-39" in discord)
+    assert "https://plant.example/#/reports/" in discord

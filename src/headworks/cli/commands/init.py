@@ -43,7 +43,6 @@ FIRST = f"""\
 # `hw explain services` describes the keys.
 
 platform: NAME
-shared_topics: []           # topics that other users of this machine may read and write
 
 services:                   # long-running programs, restarted when they exit
 

@@ -18,13 +18,13 @@ from headworks.cli.text import Display, cells, columns
 from headworks.errors import Refused
 from headworks.foundation import files
 from headworks.foundation.control_characters import escape_controls
+from headworks.model.history.reports import SEND_DELAY_S
 from headworks.operations.applied_spec import applied_spec, report_named
 from headworks.operations.listener import ThrottledProgress
 from headworks.roles import check_topic
-lazy from headworks.historian.reports import documents, mailing, ranges, running
+lazy from headworks.historian.reports import documents, ranges, running, sending
 lazy from headworks.historian.reports.display import LEGEND, TextTable, heading
 lazy from headworks.historian.reports.documents import file_content
-lazy from headworks.historian.reports.mailing import send_report
 lazy from headworks.historian.reports.running import ComputedReport, finished
 lazy from headworks.historian.spreadsheets import BYTE_ORDER_MARK
 lazy from headworks.native.programs import lower_priority
@@ -42,11 +42,12 @@ FILE_FORMATS = ("csv", "json", "xlsx")
 @click.option("--csv", "as_csv", is_flag=True, help="Print CSV that is safe to open in a spreadsheet.")
 @click.option("--xlsx", "as_xlsx", is_flag=True, help="Write an Excel workbook to stdout.")
 @click.option("--file", type=click.Path(dir_okay=False, path_type=Path), help="Write a .csv, .json or .xlsx file.")
-@click.option("--send", is_flag=True, help="Mail the report to its recipients.")
+@click.option("--send", is_flag=True, help="Send the report to its `to`, or else to `alerts.to`.")
+@click.option("--if-due", is_flag=True, help="For `send:`: do nothing unless the --last period has just ended.")
 @output_options
 @click.pass_obj
 def report(cli: CliContext, /, name: str | None, **choice: Any) -> None:
-    """Show, export or mail totals per shift, day or month.
+    """Show, export or send totals per shift, day or month.
 
     NAME is one of the `reports:` in platform.yaml; without it, the reports are listed. Times are in the platform's
     `zone`, and the range grows to whole periods. In a scheduled task, relative times count from the scheduled time.
@@ -60,19 +61,28 @@ def report(cli: CliContext, /, name: str | None, **choice: Any) -> None:
     if name is None:
         _list_reports(cli, choice)
         return
+    if choice["if_due"] and not choice["last"]:
+        raise click.UsageError("--if-due requires --last")
     file_format = _file_format(cli, choice)
     require_query_extra(cli, "compute the report")
     run_in_resident(cli)
-    declared = report_named(applied_spec(cli.client()), name)
+    platform = applied_spec(cli.client())
+    declared = report_named(platform, name)
     if cli.is_restricted:
         check_topic(declared.topic)
     if choice["send"]:
-        mailing.destination_of(cli.home, declared)
+        sending.destinations_of(cli.home, platform, declared)
     lower_priority()
     request = ranges.ReportRequest(name, choice["start"], choice["until"], choice["last"], choice["per"])
+    reference = _scheduled_time()
+    if choice["if_due"] and reference is not None:
+        reference -= SEND_DELAY_S
+        if not ranges.ends_at(request, ranges.calendar_of(platform, declared), reference):
+            cli.message(f"no {request.last} has just ended")
+            return
     progress = ThrottledProgress(cli.message)
     has_summary = file_format == "xlsx" or choice["send"]
-    steps = running.run_request(cli.client(), request, _scheduled_time(), with_overviews=has_summary)
+    steps = running.run_request(cli.client(), request, reference, with_overviews=has_summary)
     computed = running.finished(steps, progress)
     if file_format or choice["send"]:
         _deliver(cli, computed, file_format, choice, progress)
@@ -121,7 +131,7 @@ def _deliver(
         sys.stdout.buffer.write(content.removeprefix(BYTE_ORDER_MARK))
     if choice["send"]:
         workbook = content if file_format == "xlsx" else finished(file_content(computed, "xlsx"), progress)
-        recipients = send_report(cli.home, computed, workbook)
+        recipients = sending.send_report(cli.home, applied_spec(cli.client()), computed, workbook)
         cli.message(f"sent to {', '.join(recipients)}" if recipients else "all recipients already have this report")
 
 

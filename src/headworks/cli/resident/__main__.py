@@ -32,7 +32,7 @@ PRELOADED = (
     "headworks.cli.commands.report",
     "headworks.cli.query_output",
     "headworks.historian.reports.documents",
-    "headworks.historian.reports.mailing",
+    "headworks.historian.reports.sending",
     "headworks.historian.reports.running",
 )
 

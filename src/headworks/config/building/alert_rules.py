@@ -6,11 +6,11 @@ Such a stage is supervised, placed, monitored and backed up like any other. Read
 import re
 from collections.abc import Iterator, Mapping
 from functools import cache, partial
-from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from headworks.config.building.declared import Declared
+from headworks.config.building.implied_units import ImpliedUnit
 from headworks.config.building.timetables import build_windows
 from headworks.config.node_values import embed_in_sql, is_node_variable, references
 from headworks.config.reading.diagnostics import Location
@@ -21,7 +21,7 @@ from headworks.config.schema.validate import find_node
 from headworks.model.alarms.rules import FIRING, PLACEHOLDER, RuleSpec, rule_unit
 from headworks.model.cluster.origin import QUALIFIED_KEY_SQL
 from headworks.model.scheduling.triggers import Data
-from headworks.model.specs import PlatformSpec, TopicSpec
+from headworks.model.specs import PlatformSpec, TopicSpec, UnitSpec
 from headworks.model.stage.specs import is_topic
 from headworks.names import short
 from headworks.signals.labels import topic_labels
@@ -32,18 +32,7 @@ SILENT_S_MIN = 1.0
 MESSAGE_CHARS_MAX = 200
 
 
-class RuleStage(NamedTuple):
-    """A generated stage. `settings` are its keys, as if a file had declared them at `location`."""
-
-    name: str
-    location: Location
-    settings: MappingNode
-    rule: RuleSpec
-    topic: TopicSpec
-    late_s: float = 0.0
-
-
-def stages_of_rules(file: Declared, rules: Mapping[str, AlertRule]) -> Iterator[RuleStage]:
+def stages_of_rules(file: Declared, rules: Mapping[str, AlertRule]) -> Iterator[ImpliedUnit]:
     """The stages for the valid rules of an app."""
     for name, settings in rules.items():
         path, full_name = ("alerts", "rules", name), short(file.full(name))
@@ -63,7 +52,7 @@ def stages_of_rules(file: Declared, rules: Mapping[str, AlertRule]) -> Iterator[
             file.refuse((*path, key) if key else path, message, hint, key=not key)
         else:
             node, location = find_node(file.node, path)[0], file.at(path, key=True)[0]
-            yield _stage(rule, location, find_node(node, ("topic",))[0], node)._replace(late_s=settings.late)
+            yield _stage(rule, location, find_node(node, ("topic",))[0], node, settings.late)
 
 
 def _conditions(file: Declared, path: tuple[str, ...], rule: AlertRule) -> dict[str, str] | None:
@@ -158,7 +147,7 @@ def per_key_trigger(task: Declared) -> Data:
     return Data(_topic_name(short(task.full_name)), where=f'value.state == "{FIRING}"')
 
 
-def stages_of_triggers(task: Declared) -> Iterator[RuleStage]:
+def stages_of_triggers(task: Declared) -> Iterator[ImpliedUnit]:
     """The stage that watches the keys for a task."""
     triggers = enumerate(task.settings.trigger or ())
     watched = [(index, item.data) for index, item in triggers if item.data and item.data.per_key and item.data.absent]
@@ -172,12 +161,15 @@ def stages_of_triggers(task: Declared) -> Iterator[RuleStage]:
         yield _stage(rule, task.location, ScalarNode(location, data.topic, data.topic), task.node)
 
 
-def _stage(rule: RuleSpec, location: Location, source: Node, owner: Node) -> RuleStage:
+def _stage(rule: RuleSpec, location: Location, source: Node, owner: Node, late_s: float = 0.0) -> ImpliedUnit:
+    def with_rule(unit: UnitSpec) -> UnitSpec:
+        return replace(unit, stage=unit.stage and replace(unit.stage, rule=rule, late_s=late_s))
+
     topic = TopicSpec(_topic_name(rule.name), origin=f"{location.file}:{location.line}")
     settings = owner.only({"node"}) if isinstance(owner, MappingNode) else MappingNode(location)
     settings.put("from", location, source)
     settings.put("to", location, ScalarNode(location, topic.name, topic.name))
-    return RuleStage(rule_unit(rule.name).partition("/")[2], location, settings, rule, topic)
+    return ImpliedUnit("stages", rule_unit(rule.name).partition("/")[2], location, settings, with_rule, topic)
 
 
 def _topic_name(rule: str) -> str:

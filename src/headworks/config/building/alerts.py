@@ -8,7 +8,8 @@ from headworks.config.building.declared import Declared, KeyPath
 from headworks.config.schema.alerts import Alerts
 from headworks.errors import Refused
 from headworks.model.specs import AlertRoute, AlertSettings
-from headworks.notifications.destinations import APPRISE, MailDestination, WebDestination, parse_destination
+from headworks.notifications.destinations import APPRISE, WebDestination, parse_destination
+from headworks.notifications.pagers import PagerDestination
 
 HEARTBEAT_S_MIN = 1.0
 DESTINATIONS_MAX = 20
@@ -49,8 +50,8 @@ def _route(declared: Declared, settings: Alerts, number: int, unfiltered: tuple[
     return AlertRoute(to, tuple(route.severity), tuple(route.rules), route.escalate_after, tuple(route.labels))
 
 
-def destination_url(declared: Declared, written: str, path: KeyPath, only: Literal["web", "mail", ""] = "") -> str:
-    """Validate the URL of a destination, which `only` restricts to one kind."""
+def destination_url(declared: Declared, written: str, path: KeyPath, only: Literal["web", "report", ""] = "") -> str:
+    """Validate the URL of a destination, which `only` restricts to the kinds that suit a use."""
     url = declared.text(written, *path, secrets=True).strip()
     if _REFERENCE.match(url):  # the secret holds the URL
         return url
@@ -66,8 +67,8 @@ def destination_url(declared: Declared, written: str, path: KeyPath, only: Liter
         destination = parse_destination(_REFERENCE.sub("1", url))
         if only == "web" and not isinstance(destination, WebDestination):
             raise Refused("the heartbeat needs an HTTP URL", hint="write https://HOST/PATH")
-        if only == "mail" and not isinstance(destination, MailDestination):
-            raise Refused("a report needs a mail URL", hint="write smtp://HOST?to=ADDRESS")
+        if only == "report" and isinstance(destination, PagerDestination):
+            raise Refused("a report cannot be sent to a pager", hint="write smtp://HOST?to=ADDRESS")
     except Refused as error:
         declared.refuse(path, error.message, error.hint)
     return url

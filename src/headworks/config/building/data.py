@@ -78,9 +78,6 @@ def check_data(units: Iterable[tuple[Declared, UnitSpec]], shared_dir: str) -> N
     owners = []
     for declared, spec in units:
         if spec.data is None:
-            if shared_dir and may_move(spec.node) and mentions(spec, shared_dir):
-                message = f"`{spec.name}` uses `${{data_dir}}` and may move to another node, but its data does not move"
-                declared.warn(("node",), message, "to keep the data, name one node and add `data: true`")
             continue
         if shared_dir or spec.data.volume:
             owners.append((declared, spec.data))

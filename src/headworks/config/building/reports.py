@@ -114,7 +114,7 @@ def _report(declared: Declared, name: str, settings: ReportSettings) -> ReportSp
         labels=tuple(settings.labels),
         day_starts_minute=minute_of_day(declared, (*path, "day_starts"), settings.day_starts) or 0,
         sql=settings.sql,
-        to=settings.to and destination_url(declared, settings.to, (*path, "to"), only="mail"),
+        to=settings.to and destination_url(declared, settings.to, (*path, "to"), only="report"),
         lookups=build_report_lookups(declared, path, settings),
         compare=settings.compare,
     )

@@ -165,7 +165,7 @@ def _configured(field: str, value: Any) -> Any:
         case "ReportSpec.lookups":
             value = {item.name: _rows_text(item.rows) for item in value}
         case "ReportSpec.listed":
-            value = {row["name"]: {"listed": True, **row, "name": None} for row in unpack(value)}
+            value = {row["name"]: {**row, "name": None, "": "listed"} for row in unpack(value)}
         case "ReportSpec.dated_rows" | "StageSpec.dated_rows":
             value = dict(map(_dated_row, unpack(value)))
         case "UnitSpec.depends_on" | "UnitSpec.follows":

@@ -4,7 +4,7 @@ from typing import Annotated, Any, Literal
 
 from pydantic import BeforeValidator, Field
 
-from headworks.config.schema.field_types import Boolean, Constant, Duration, Integer, Lifetime, Number, Text
+from headworks.config.schema.field_types import Boolean, Constant, Duration, Integer, Lifetime, Number, Text, typed
 from headworks.config.schema.label_selectors import LabelSelectors
 from headworks.config.schema.section import Section, one_or_many
 from headworks.config.schema.triggers import Texts
@@ -141,6 +141,11 @@ class ReportSettings(Section):
         default={}, description="Up to 5 further tables for `sql`, by name, such as `csv:roster.csv`."
     )
     sql: Constant = Field(default="", description="A SELECT statement that transforms the table `cells`.")
+    send: Annotated[Literal[True, False, "hour", "shift", "day", "week", "month", "year"], typed] = Field(
+        default=False,
+        description="Send the report five minutes after each of its periods (`true`), or after each of these periods. "
+        "The task `report-NAME` does so.",
+    )
     to: Text = Field(
-        default="", description="The recipients of `hw report --send`: `smtp://HOST?to=ADDRESS`, as in `alerts.to`."
+        default="", description="The destination for `send`, written as in `alerts.to`. Default: those of `alerts.to`."
     )

@@ -65,6 +65,11 @@ class Topic(Section):
         description="How long records are kept. A duration is shorthand for `{time: …}`. Default: 7 days; the embedded "
         "broker keeps them longer until all declared readers have consumed them.",
     )
+    history: Lifetime | None = Field(
+        default=None,
+        description="How long to keep the records in a compressed archive for queries, trends and reports, such as "
+        "`730d` or `forever`. The stage `archive-TOPIC` writes it, or `archive` for `readings`. Default: no archive.",
+    )
     durability: Annotated[Literal["group", "each", "none"], one_of] = Field(
         default="group",
         description="When a write is acknowledged: after an fsync shared with other writes, after its own fsync, or "

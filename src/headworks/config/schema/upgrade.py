@@ -118,6 +118,11 @@ class ReleaseSettings(Section):
         description="Files and directories (`uploads/`) that persist across releases. Each is a symlink into "
         "`${data_dir}`; the source's own content at that path is omitted.",
     )
+    per_node_files: Boolean = Field(
+        default=False,
+        description="Confirms that each node has its own copy of `shared` and `${data_dir}`. Without it, an app that "
+        "would divide these files among several nodes is refused.",
+    )
     skip_ignored: Boolean | None = Field(
         default=None,
         description="Whether `hw deploy DIRECTORY` omits the files that Git ignores, such as `.env`. Default: they are "

@@ -77,7 +77,7 @@ def _storable(text: str) -> str:
 def _check_changeable(client: Client, archive: ParquetArchive, topic: str) -> None:
     failure = f"cannot change the history of {topic}"
     if not archive.is_local:
-        hint = "loads and corrections need an archive in a directory, such as `parquet:${data_dir}/`"
+        hint = "loads and corrections need an archive in a directory, such as that of a topic's `history`"
         raise Refused(f"{failure}: {archive.name} writes to S3, where files cannot be replaced atomically", hint=hint)
     if owner_uid(client.home.stat()) != effective_uid():  # the stage could not expire our files
         raise Denied(f"{failure}: the platform belongs to another user", hint="run the command as that user")

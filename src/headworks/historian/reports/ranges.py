@@ -25,7 +25,7 @@ class ReportRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def calendar_of(platform: PlatformSpec, report: ReportSpec) -> Calendar:
-    """Reports use the platform's zone in either version of the configuration."""
+    """The periods of a report, in the platform's zone."""
     try:
         return Calendar(parse_zone(platform.zone), platform.shifts, report.day_starts_minute)
     except ValueError as error:
@@ -64,6 +64,11 @@ def span_of(
     if not (span := range(max(0, start_ms), end_ms)):
         raise Refused("cannot use the time range: it is empty", hint="choose a start before the end")
     return span
+
+
+def ends_at(request: ReportRequest, calendar: Calendar, now: float) -> bool:
+    """Whether the `last` period of a request ends at this very time. Raises Refused."""
+    return span_of(request.start, request.until, request.last, calendar, now).stop == round(now * 1000)
 
 
 def period_starts(per: str, span: range, calendar: Calendar) -> list[int]:

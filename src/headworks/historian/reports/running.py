@@ -6,6 +6,7 @@ hold no lock on the archive, and start again if a file is merged meanwhile.
 
 import tempfile
 import time
+from bisect import bisect_right
 from collections.abc import Callable, Generator
 from contextlib import closing
 from pathlib import Path
@@ -73,20 +74,29 @@ def run_request(
     calendar = calendar_of(platform, report)
     report = with_period(report, request.per, calendar)
     span = requested_span(request, report, calendar, reference or time.time())
-    return (yield from run_report(client, platform, report, span, with_overviews=with_overviews))
+    is_default = request.start is None and request.last is None
+    return (yield from run_report(client, platform, report, span, with_overviews=with_overviews, trims=is_default))
 
 
 def run_report(
-    client: Client, platform: PlatformSpec, report: ReportSpec, span: range, *, with_overviews: bool = False
+    client: Client,
+    platform: PlatformSpec,
+    report: ReportSpec,
+    span: range,
+    *,
+    with_overviews: bool = False,
+    trims: bool = False,
 ) -> Steps[ComputedReport]:
-    """A span that starts at or before 0 begins with the history."""
+    """A span that starts at or before 0 begins with the history. `trims` omits the periods before a new history."""
     failure, deadline = f"cannot compute the report {report.name}", time.monotonic() + TIME_S_MAX
     for _ in range(ATTEMPTS_MAX):
         try:
             with (
                 tempfile.TemporaryDirectory(prefix="hw-report-") as scratch,
                 closing(QueryCache(client.home)) as cache,
-                closing(steps := _Attempt(client, platform, report, cache, Path(scratch)).run(span, with_overviews)),
+                closing(
+                    steps := _Attempt(client, platform, report, cache, Path(scratch)).run(span, with_overviews, trims)
+                ),
             ):
                 while time.monotonic() < deadline:
                     yield next(steps)
@@ -119,7 +129,7 @@ class _Attempt:
         self._journal = Journal()
         self._warnings = list[str]()
 
-    def run(self, span: range, with_overviews: bool) -> Steps[ComputedReport]:
+    def run(self, span: range, with_overviews: bool, trims: bool) -> Steps[ComputedReport]:
         report, platform, now_ms = self._report, self._platform, round(time.time() * 1000)
         if not (span := range(max(0, span.start), min(span.stop, now_ms))):
             raise Refused("its range is in the future")
@@ -130,6 +140,9 @@ class _Attempt:
         days = yield from self._open(range(first_day * DAY_MS, end_day * DAY_MS), span)
         if span.start:
             starts = period_starts(report.per, span, self._calendar)
+            has_lost_rows = bool(self._gaps) or self._expiry.before_ms > span.start
+            if trims and not has_lost_rows and (oldest_ms := days.first_ms(span)):
+                starts = starts[max(0, bisect_right(starts, oldest_ms) - 1) :]
         else:
             times_ms = (day * DAY_MS for day in days.numbers)
             first_ms = next((at for at in times_ms if CLOCK_UNSET_BEFORE * 1000 <= at < span.stop), span.stop - 1)

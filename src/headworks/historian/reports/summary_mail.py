@@ -1,4 +1,4 @@
-"""Lays out a report's summary as the text and the HTML of a mail.
+"""Lays out a report's summary as the text and the HTML of a mail, or as the items of a chat message.
 
 Mail programs drop style sheets, scripts and SVG, and many block images. So everything is a table with inline styles,
 and the bars of the chart are coloured cells.
@@ -8,9 +8,12 @@ import math
 from collections.abc import Iterator
 from html import escape
 
+from msgspec import UNSET
+
 from headworks.foundation.control_characters import escape_controls
 from headworks.historian.reports.display import MARK
 from headworks.historian.reports.summary import ACCENT, BAR_COLOURS, EARLIER, MUTED, Chart, Section, Summary, Value
+from headworks.notifications.message import REPORT, Item
 
 WIDTH_PX, PLOT_PX, LABELS_MAX = 680, 150, 6
 UNBROKEN_CHARS_MAX, GAP_SHARE = 24, 0.14  # a gap is on either side of a period's bars
@@ -26,6 +29,21 @@ def plain_text(summary: Summary, closing: str) -> str:
     for section in filter(None, [summary.totals, *summary.details]):
         lines += ["", escape_controls(section.title), *_aligned(section), *map(escape_controls, section.remarks)]
     return "\n".join([*lines, "", *map(escape_controls, summary.notes), closing, ""])
+
+
+def chat_items(title: str, summary: Summary, link: str) -> list[Item]:
+    """The notes and tables of a summary for a webhook. A chat with little room drops them from the end."""
+    sections = list(filter(None, [summary.totals, *summary.details]))
+    items = [
+        Item(
+            escape_controls(section.title),
+            kind=REPORT,
+            output=[*_aligned(section), *map(escape_controls, section.remarks)],
+        )
+        for section in sections
+    ]
+    notes = list(map(escape_controls, summary.notes))
+    return [Item(title, kind=REPORT, output=[summary.subtitle, *notes], link=link or UNSET), *items]
 
 
 def html_text(summary: Summary, closing: str) -> str:

@@ -20,6 +20,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from headworks.errors import Refused
+from headworks.foundation.durations import CLOCK_UNSET_BEFORE
 from headworks.history.database import CHUNK_BYTES, RowDatabase, expression, handles_nulls, identifier, names_in
 from headworks.history.files.copies import is_never_copy
 from headworks.history.files.day_files import ORDER, day_numbers
@@ -79,6 +80,16 @@ class StoredDays:
                 for day in day_numbers(within(reader.read(["time"]), period)).unique().to_pylist():
                     self._recent[day].append(path)
         self.numbers = sorted({*self._archived, *self._recent})
+
+    def first_ms(self, span: range) -> int | None:
+        """The time of the oldest row, if it lies in a span. None if there are older rows, or none at all."""
+        days = [day for day in self.numbers if day * DAY_MS >= CLOCK_UNSET_BEFORE * 1000]
+        if not days or days[0] < span.start // DAY_MS:
+            return None
+        tables = (rows for source in self.sources(days[0]) for rows in source.read(["time"], ANY_KEY))
+        oldest = (pc.min(rows["time"].cast(pa.int64())).as_py() for rows in tables if rows.num_rows)
+        first_ms: int | None = min(oldest, default=None)
+        return first_ms if first_ms is not None and first_ms in span else None
 
     def fingerprint(self, day: int) -> list[tuple[str, int, int]] | None:
         """Equal fingerprints mean equal rows. A day with unarchived records has none."""

@@ -17,6 +17,7 @@ LOOKUPS_MAX, LOOKUP_ROWS_MAX = 5, 20_000
 HOURS_MAX, PRICES_MAX = 50, 1000  # the entries of all shifts or bands, and the dates of a price
 DAY_S, DAY_MINUTES = 86_400, 1440
 MEMORY_S = 400 * DAY_S  # how long a key's last reading matters
+SEND_DELAY_S = 300.0  # after the end of a period, so that its last readings have arrived
 KEY, SHIFT, BAND, TOTAL = "key", "shift", "band", "total"
 OTHER = "other"  # the time outside all shifts or bands, unless it has a name
 NAMED_PERIODS = ("hour", SHIFT, "day", "week", "month", "year")

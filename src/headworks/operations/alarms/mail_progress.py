@@ -6,8 +6,8 @@ They are stored in the unit's reports (docs/contributors/formats/unit-data.md).
 import hashlib
 import json
 import os
-from collections.abc import Collection, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 
 from headworks.errors import Error
 from headworks.notifications.delivery import deliver
@@ -55,19 +55,35 @@ def _identity(record: Record) -> object:
     return {key: value for key, value in record.items() if key != "output"}
 
 
-def send_mail(mail: Mail, records: Sequence[Record], timeout_s: float, subject: str = "alert") -> list[str]:
+def send_mail(mail: Mail, records: Sequence[Record], timeout_s: float) -> list[str]:
     """Deliver the mail to the recipients that no earlier run for these records reached, and return them."""
-    acceptance = AcceptedAddresses(records)
-    reached = acceptance.read()
+    with progress_for(records) as reached:
+        return send_to_rest(mail, reached, timeout_s)
+
+
+def send_to_rest(mail: Mail, reached: set[str], timeout_s: float, subject: str = "alert") -> list[str]:
+    """Deliver the mail to the recipients that are not in `reached`, add those that accept it, and return them."""
     mail.leave_out(reached)
     recipients = list(mail.pending)
     try:
         if recipients:
             deliver(mail.send, timeout_s, subject)
-    except Error:
-        if mail.accepted_by:
-            acceptance.note(mail.accepted_by)
-        raise
-    if reached:
-        acceptance.note(())  # a further run for these records is a manual one, and mails everyone
+    finally:
+        reached |= mail.accepted_by
     return recipients
+
+
+@contextmanager
+def progress_for(records: Sequence[Record]) -> Iterator[set[str]]:
+    """Yield the recipients that earlier runs for these records have reached. If the block fails, store the set."""
+    acceptance = AcceptedAddresses(records)
+    earlier = acceptance.read()
+    reached = set(earlier)
+    try:
+        yield reached
+    except Error:
+        if reached:
+            acceptance.note(reached)
+        raise
+    if earlier:
+        acceptance.note(())  # a further run for these records is a manual one, and reaches everyone

@@ -17,6 +17,7 @@ from typing import NamedTuple, cast
 
 from headworks import extras
 from headworks.config import Checks, ConfigError, Loaded, load
+from headworks.config.building.implied_units import archive_name
 from headworks.config.importers.merging import free_name, plain_name
 from headworks.config.needed_extras import platform_extras
 from headworks.config.reading.locate import FILE_NAME
@@ -33,7 +34,7 @@ from headworks.native.private_directories import make_private_directory
 from headworks.operations.extra_packages import install_extras
 from headworks.operations.first_chart.device_url import DeviceUrl, parse_url, without_passwords
 from headworks.operations.first_chart.panels import FirstReading, choose_charts, choose_example
-from headworks.operations.first_chart.platform_text import ARCHIVE, StageDraft, platform_text
+from headworks.operations.first_chart.platform_text import StageDraft, platform_text
 from headworks.operations.first_chart.tag_lists import discovered_list, given_list, plain_text
 from headworks.operations.listener import Reporter
 from headworks.operations.local_zone import local_zone
@@ -136,7 +137,7 @@ def _discovered_stages(
     """The stages, and the sample messages of those that have some."""
     stages = list[StageDraft]()
     messages = dict[str, Sequence[Record]]()
-    names = {ARCHIVE}
+    names = {archive_name("readings")}
     types = dict[str, str]()
     for device in devices:
         name = free_name(plain_name(device.name).lower()[:STAGE_NAME_CHARS_MAX] or "device", names)

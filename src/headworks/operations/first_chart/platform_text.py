@@ -13,7 +13,6 @@ from headworks.operations.first_chart.panels import Chart, FirstReading
 from headworks.operations.first_chart.tag_lists import TagList, plain_text
 from headworks.stage.transforms.field_proposal import ProposedFields
 
-ARCHIVE = "archive"
 COMMENT_COLUMN = 28
 UNIT_CHARS_MAX = 16
 TEXT_CHARS_MAX = 80  # of a comment or a title
@@ -32,21 +31,13 @@ _HEAD = """\
 
 platform: {name}
 {zone}
-shared_topics: []           # topics that other users of this machine may read and write
 
 topics:
-  readings: {{retention: 7d}} # the recent records; the archive keeps the older ones
+  readings: {{history: 730d}} # hw query "select * from history.readings" --from 1h
 
 stages:                     # collect, transform and store records
 """
-_ARCHIVE = f"""\
-  {ARCHIVE}:                  # the history: hw query "select * from history.readings" --from 1h
-    from: readings
-    to: "parquet:${{data_dir}}/?merge=daily&retention=730d"
-    data: true
-
-console: {{}}                 # the web console; `hw console` prints a login link
-"""
+_CONSOLE = "console: {}                 # the web console; `hw console` prints a login link\n"
 _DASHBOARD = """
 dashboards:
   overview:
@@ -57,6 +48,7 @@ dashboards:
 _EXAMPLES = """
 # For an alarm, uncomment this rule and set its limit. `hw explain alerts` describes mail and webhooks.
 # alerts:
+#   to: smtp://mail.example.org?to=you@example.org
 #   rules:
 #     high: {{topic: readings{key}, when: {condition}, for: 10s}}
 
@@ -65,6 +57,7 @@ _EXAMPLES = """
 #   daily:
 #     topic: readings
 #     per: day
+#     send: true            # after each day, to `alerts.to`
 #     measures:
 #       {measure}{key}}}
 """
@@ -93,7 +86,7 @@ def platform_text(
     text = _HEAD.format(name=_scalar(name), zone=zone_line)
     for stage in stages:
         text += "".join(f"{line}\n" for line in _stage_lines(stage)) + "\n"
-    text += _ARCHIVE
+    text += _CONSOLE
     if charts:
         panels = (_panel(kind, chart) for kind in ("value", "trend") for chart in charts)
         text += _DASHBOARD + "".join(f"      - {panel}\n" for panel in panels)
