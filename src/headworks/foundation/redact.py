@@ -31,6 +31,7 @@ _PATTERNS = (
 
 
 _NAME = regex(_NAMES, re.IGNORECASE)
+_NUMBER = regex(r"-?(?:0|[1-9][0-9]{0,37})(?:\.[0-9]{0,37}[1-9])?")  # as a number is printed
 _ALARM_ID = regex(r"(rule:[^:]+:)([^@]+)(.*)")
 _VARIABLES = frozenset({"env", "vars", "headers", "options"})  # fields of a unit spec that map names to user values
 # Clients navigate by these API fields, so they stay intact when a password happens to be `shop` or `postgres`.
@@ -64,6 +65,8 @@ class Redactor:
         self.secrets = tuple(sorted({secret.encode(errors="replace").decode() for secret in secrets}))
         self.forms = list({form for secret in self.secrets for form in _forms(secret)})  # with their encodings
         self._byte_forms = [form.encode() for form in self.forms]
+        # Only a number that equals a secret is hidden. Most long readings would contain a short one among their digits.
+        self.numbers = frozenset(float(form) for form in self.secrets if form in self.forms and _NUMBER.fullmatch(form))
 
     def has_known(self, text: str) -> bool:
         """Whether the text contains a known secret."""

@@ -24,6 +24,7 @@ from headworks.history.files.external_sort import regrouped
 from headworks.history.files.invalid_rows import has_invalid, has_quality, is_retained, is_void, trace_columns
 from headworks.history.files.row_groups import opened, row_groups, within
 from headworks.history.files.row_records import records_of
+from headworks.history.files.secret_numbers import without_numbers
 from headworks.history.files.series_keys import origins
 from headworks.history.files.storage import StoredFile
 from headworks.history.series.documents import MISSING, column_at, decode_nested
@@ -129,6 +130,9 @@ class ArchiveScanner:
         if not len(rows):
             return
         rows = rows.combine_chunks()
+        if numbers := self._redactor.numbers:
+            columns = [without_numbers(column.chunk(0), numbers) for column in rows.columns]
+            rows = pa.table(columns, schema=rows.schema)
         ends = self._ends(rows)
         qualities = pc.if_else(is_void(rows, self._null_marking_keys), "bad", pa.scalar(None, pa.string()))
         texts = [field.name for field in rows.schema if field.name.lower() == "quality" and field.type == pa.string()]

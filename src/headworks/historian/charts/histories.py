@@ -229,7 +229,7 @@ class Opening:
     def _opened(self, now_ms: int) -> Opened:
         signals = self._recent.signals()
         validity = self._validity({signal.key for signal in signals}.__contains__, signals)
-        sources = Sources(self._recent.spool, self._days, self._redactor.known)
+        sources = Sources(self._recent.spool, self._days, self._redactor.known, self._redactor.numbers)
         reader = SeriesReader(sources, validity, self._period, now_ms)
         reader.warnings += filter(None, [*self._warnings, *self._archive_warnings()])
         moves = self._snapshot.journal.moves_in_effect if self._snapshot else []

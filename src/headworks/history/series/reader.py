@@ -6,9 +6,10 @@ archive, and raise FileNotFoundError if a file has been merged meanwhile.
 
 from __future__ import annotations
 
+from array import array
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain, repeat
-from math import isnan
+from math import isnan, nan
 from typing import NamedTuple
 
 from headworks.history.files.file_names import DAY_MS
@@ -33,13 +34,14 @@ class Sources(NamedTuple):
     recent: Spool
     archive: ArchivedDays | None = None
     redacted: Callable[[str], str] = str
+    secret_numbers: frozenset[float] = frozenset()  # readings that equal one count as invalid
 
 
 class SeriesReader:
     """Reads one topic within a period. Call `close` afterwards."""
 
     def __init__(self, sources: Sources, validity: Validity, period: range, now_ms: int = NEVER_MS) -> None:
-        self._recent, self._archive, self._redacted = sources
+        self._recent, self._archive, self._redacted, self._secret_numbers = sources
         self._validity, self.now_ms = validity, now_ms
         self.period = period
         self.warnings = list[str]()
@@ -71,9 +73,18 @@ class SeriesReader:
         period = range(max(period.start, day * DAY_MS), min(period.stop, (day + 1) * DAY_MS))
         archived = (yield from self._archive.points(signals, period)) if self._archive else {}
         return {
-            signal: joined([archived.get(signal, NO_POINTS), self._recent.points(signal, day).within(period)])
+            signal: self._without_secrets(
+                joined([archived.get(signal, NO_POINTS), self._recent.points(signal, day).within(period)])
+            )
             for signal in signals
         }
+
+    def _without_secrets(self, points: Points) -> Points:
+        if not self._secret_numbers or self._secret_numbers.isdisjoint(points.values):
+            return points
+        return points._replace(
+            values=array("d", (nan if value in self._secret_numbers else value for value in points.values))
+        )
 
     def day_runs(self, signals: Sequence[Signal], day: int, width_ms: int) -> Steps[dict[Signal, Runs]]:
         """The runs of a whole day, for one of the widths of summaries. They need not be plain."""
@@ -87,6 +98,8 @@ class SeriesReader:
                     found[signal] = runs_of((yield from self.points([signal], day, day_span(day)))[signal], width_ms)
                 else:
                     found[signal] = Runs(archived.items + recent.items, max(archived.content, recent.content))
+            if any(run.low <= number <= run.high for number in self._secret_numbers for run in found[signal].items):
+                found[signal] = runs_of((yield from self.points([signal], day, day_span(day)))[signal], width_ms)
         return found
 
     def plain_runs(self, signals: dict[Signal, SignalValidity], day: int, width_ms: int) -> Steps[dict[Signal, Runs]]:

@@ -3,6 +3,7 @@
 import json
 import os
 import tempfile
+from decimal import Decimal
 from pathlib import Path
 
 import pyarrow as pa
@@ -20,12 +21,21 @@ from headworks.roles import check_topic
 
 SECRET = "a+b (c) 'quoted' and longer than any prefix"
 NOTES = [None, "plain", f"pw={SECRET}"]
+PIN = 48151623
+NUMBERS = {
+    "whole": pa.array([PIN, PIN * 10, None]),
+    "real": pa.array([PIN, PIN + 0.5, 815]),
+    "exact": pa.array([Decimal(PIN), Decimal("12.34"), Decimal("12.35")], pa.decimal128(12, 2)),
+    "several": pa.array([[1, PIN], None, [2]]),
+}
 
 
 @pytest.fixture
 def query(tmp_path):
     stored = tmp_path / "stored.parquet"
-    pq.write_table(pa.table({"key": NOTES, "time": pa.array([1000, 2000, 3000], TIME), "note": NOTES}), stored)
+    pq.write_table(
+        pa.table({"key": NOTES, "time": pa.array([1000, 2000, 3000], TIME), "note": NOTES, **NUMBERS}), stored
+    )
 
     class OneFile(TableCatalog):
         def files(self, schema, name):
@@ -35,7 +45,7 @@ def query(tmp_path):
 
     def run(sql):
         catalog, rows = OneFile(None, print, Path(tempfile.mkdtemp(dir=tmp_path)), Scan()), []
-        catalog.redactor = Redactor([SECRET, "another secret"])
+        catalog.redactor = Redactor([SECRET, "another secret", str(PIN), "12.34", "0815", "2"])
         sql = sql.replace("FILE", str(catalog.scratch / "link.parquet"))
         engine.run(sql, catalog, "256MB", lambda result: rows.extend(result.rows), guard=check_topic)
         return [text for (text,) in rows]
@@ -62,6 +72,19 @@ def test_functions_receive_redacted_strings(query):
 def test_no_way_of_reading_a_table_reveals_a_secret(query, sql):
     shown = "".join(filter(None, query(sql)))
     assert "‹REDACTED›" in shown and "PREFIX" not in shown
+
+
+@pytest.mark.parametrize(
+    ("expression", "expected"),
+    [
+        ("whole + 1", [None, "481516231", None]),
+        ("real", [None, "48151623.5", "815.0"]),
+        ("exact", [None, None, "12.35"]),
+        ("several::varchar", ["[1, NULL]", None, "[2]"]),
+    ],
+)
+def test_only_a_number_that_equals_a_secret_is_null(query, expression, expected):
+    assert query(f"select {expression} from t order by time") == expected
 
 
 def test_a_nested_value_stays_valid_json():

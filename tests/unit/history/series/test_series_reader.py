@@ -168,6 +168,16 @@ def test_each_gap_has_its_reason(history):
 
 
 @pytest.mark.parametrize("is_archived", [False, True])
+def test_a_reading_that_equals_a_secret_is_invalid(history, is_archived):
+    rows = [row("a", day, v=value) for day, value in ((1, 7), (2, 48151623), (3, 8), (4, 9))]
+    (history.archive if is_archived else history.send)(*rows)
+    period, options = range(at(1), at(4)), {"secrets": ["48151623"]}
+    assert "48151623" in str(trend(history, [V], period, COARSE_MS))
+    assert "48151623" not in str(trend(history, [V], period, COARSE_MS, **options))
+    assert [item[2] for item in segments(history, V, period, **options)] == [7, 8]
+
+
+@pytest.mark.parametrize("is_archived", [False, True])
 def test_texts_are_bands_without_secrets(history, is_archived):
     modes = ["AUTO", "AUTO", "unavailable", "correct-horse-battery", *["AUTO", "HAND"] * 3]
     days = [1, 2, 3, 4, *(5 + step / 1000 for step in range(6))]
