@@ -174,7 +174,10 @@ def test_a_device_reaches_the_shared_topic_through_either_server(
     a, b = join(stack, hosts)
     service_of("mosquitto")
     a.hw("secret", "set", "sensor", "--generate").good()
-    hub = {"env": {"EXTRA_ACCOUNTS": "sensor ${secret:sensor}"}, "vars": {"config": "listener 1883"}}
+    hub = {
+        "env": {"EXTRA_ACCOUNTS": "sensor ${secret:sensor}", "ACCOUNT_TOPICS": "sensor #"},
+        "vars": {"config": "listener 1883"},
+    }
     front_door = {"use": "keepalived", "vars": {"address": ADDRESS, "checks": "mqtt://:1883"}}
     services = {"hub": {"use": "mosquitto", **hub}, "front": front_door}
     a.up(f"services: {json.dumps({name: service | {'nodes': ['a', 'b']} for name, service in services.items()})}")

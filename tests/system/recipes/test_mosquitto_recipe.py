@@ -112,6 +112,22 @@ def test_failed_saves_are_incidents_and_failed_starts_are_not(env: dict[str, str
 
 
 @pytest.mark.slow
+def test_a_waiting_queue_is_saved_without_waiting_for_the_interval() -> None:
+    with service_site() as here:
+        here.up(declare("mosquitto", autosave_interval=3600))
+        url, database = environment_of(here, "api")["MQTT_URL"], here.home / "volumes/main/server/mosquitto.db"
+        with connect(url, "reader") as api:
+            api.subscribe("orders", qos=1)
+            publish(api, "state", "retained", retain=True)
+        with connect(url) as api:
+            publish(api, "orders", "queued")
+        wait_for(lambda: database.exists() and b"queued" in database.read_bytes(), "the save")
+        kill_broker(here, signal.SIGKILL)
+        with connect(url, "reader") as api:
+            poll(api, lambda: b"queued" in api.user_data_get())
+
+
+@pytest.mark.slow
 def test_a_frozen_broker_is_replaced_and_keeps_its_messages() -> None:
     with service_site() as here:
         here.up(declare("mosquitto"))
@@ -125,7 +141,8 @@ def test_a_frozen_broker_is_replaced_and_keeps_its_messages() -> None:
 
 def test_mosquitto_supports_accounts_retained_messages_and_sessions() -> None:
     with service_site() as here:
-        base = declare("mosquitto", {"EXTRA_ACCOUNTS": "sensor device-password"}, autosave_interval=3600)
+        env = {"EXTRA_ACCOUNTS": "sensor device-password", "ACCOUNT_TOPICS": "sensor #"}
+        base = declare("mosquitto", env, autosave_interval=3600)
         here.up(base + WORKER)
         assert_confined(here)
         url, worker_url = (environment_of(here, name)["MQTT_URL"] for name in ("api", "worker"))
@@ -222,6 +239,7 @@ def test_mosquitto_handles_restricted_devices_qos_0_and_oversized_messages() -> 
         ("accounts", {"EXTRA_ACCOUNTS": "pump correct horse"}, "cannot create the account pump"),
         ("accounts", {"EXTRA_ACCOUNTS": "pump:horse"}, "cannot create the account pump"),
         ("accounts", {"EXTRA_ACCOUNTS": "horse"}, "write USERNAME PASSWORD"),
+        ("run", {"EXTRA_ACCOUNTS": "pump horse"}, "the account pump has no topics"),
         ("run", {"ADMIN_PASSWORD": "correct:horse"}, "cannot use the admin password"),
         ("run", {"EXTRA_ACCOUNTS": "pump horse", "ACCOUNT_TOPICS": "pmup a/#"}, "cannot restrict pmup"),
     ],

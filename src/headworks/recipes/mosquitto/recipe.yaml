@@ -31,7 +31,7 @@ service:
       max_packet_size ${max_packet_size}
       ${config}
   ready: {exec: [sh, "${recipe_dir}/server.sh", check], timeout: 10s, within: 1h}
-  health: {exec: [sh, "${recipe_dir}/server.sh", health], timeout: 10s, failures: 4}
+  health: {exec: [sh, "${recipe_dir}/server.sh", health], every: 5s, timeout: 10s, failures: 5}
   stop: {to: main, grace: 2m}
   reload: HUP
   incident_log: messages (are being|were) dropped|oversize (packet|payload)|^damaged data was set aside|^messages

@@ -2,6 +2,7 @@
 set -eu
 umask 077
 cd "$DATA_DIR"
+SAVED_BYTES_PER_S=500000
 
 fail() {
     echo "$*" >&2
@@ -36,12 +37,26 @@ commit_passwords() {
     sync .
 }
 
-# Prints the access control list. Accounts without a line in ACCOUNT_TOPICS may use all topics.
-access_list() {
+# The broker discards forbidden messages silently, so an account without a rule is an error instead of having no topics.
+check_account_topics() {
     printf '%s\n' "$ACCOUNT_TOPICS" | while read -r username rule; do
         [ -n "$username" ] || continue
         has_account "$EXTRA_ACCOUNTS" "$username" || fail "cannot restrict $username: it is not in EXTRA_ACCOUNTS"
-        printf 'user %s\ntopic %s\n' "$username" "${rule:?cannot restrict $username: write USERNAME FILTER}"
+        [ -n "$rule" ] || fail "cannot restrict $username: write USERNAME FILTER"
+    done
+    printf '%s\n' "$EXTRA_ACCOUNTS" | while read -r username password; do
+        [ -z "$password" ] || has_account "$ACCOUNT_TOPICS" "$username" ||
+            fail "the account ${username%%:*} has no topics: add USERNAME FILTER to ACCOUNT_TOPICS, with # for all"
+    done
+}
+
+# An access control list prevents reloads, so there is none if every account may use all topics.
+has_restrictions() { printf '%s\n' "$ACCOUNT_TOPICS" | grep -qvE '^\s*(\S+\s+#\s*)?$'; }
+
+# Prints the access control list. The administrator and bound units may use all topics.
+access_list() {
+    printf '%s\n' "$ACCOUNT_TOPICS" | while read -r username rule; do
+        [ -z "$username" ] || printf 'user %s\ntopic %s\n' "$username" "$rule"
     done
     cut -d : -f 1 passwords | while read -r username; do
         has_account "$ACCOUNT_TOPICS" "$username" || printf '%s\n' "user $username" 'topic #' 'topic $SYS/#'
@@ -144,6 +159,7 @@ run() {
         report_unclean_end
         [ ! -e mosquitto.db ] || set_aside_damage
     fi
+    check_account_topics
     hash_passwords
     [ ! -e passwords ] || LC_ALL=C sed -n '/^admin:/d; /^[^[:cntrl:]]*:\$[[:print:]]*$/p' passwords >>passwords.new
     commit_passwords
@@ -161,17 +177,18 @@ log_timestamp false
 log_type error
 log_type warning
 log_type notice
-${ACCOUNT_TOPICS:+acl_file acl}
+sys_interval 2
+$(! has_restrictions || echo acl_file acl)
 $CONFIG
 CONF
-    [ -z "$ACCOUNT_TOPICS" ] || access_list >acl
-    rm -f dropped restart log
+    ! has_restrictions || access_list >acl
+    rm -f dropped received restart log
     unset ADMIN_PASSWORD EXTRA_ACCOUNTS
     mkfifo log
     filter_log <log >&2 &
     exec 2>log
     rm log
-    [ -z "$ACCOUNT_TOPICS" ] || run_without_reloads
+    ! has_restrictions || run_without_reloads
     echo $$ >mosquitto.pid
     record_start
     exec mosquitto -c mosquitto.conf
@@ -242,10 +259,32 @@ restart() {
 
 check() { [ -s clients/mosquitto_sub ] && mosquitto_sub -E -t '$SYS/broker/version' >/dev/null; }
 
-# Mosquitto logs only the first drop for each client, so the health check logs that drops continue.
 health() {
     check
-    dropped=$(mosquitto_sub -C 1 -W 2 -t '$SYS/broker/publish/messages/dropped' 2>/dev/null) || return 0
+    statistics=$(mosquitto_sub -v -C 4 -W 2 -t '$SYS/broker/store/messages/count' -t '$SYS/broker/retained messages/count' \
+        -t '$SYS/broker/publish/messages/received' -t '$SYS/broker/publish/messages/dropped' 2>/dev/null) || :
+    save_queues || :
+    report_drops
+}
+
+statistic() { printf '%s\n' "$statistics" | sed -n "s|^.SYS/broker/$1 \([0-9]*\)\$|\1|p" | tail -n 1 | grep .; }
+
+# The broker can save only at a fixed interval, even when it is idle, or after a fixed number of changes.
+# Each save rewrites the whole database, so larger ones are saved less often.
+save_queues() {
+    stored=$(statistic store/messages/count) && retained=$(statistic 'retained messages/count') || return 0
+    received=$(statistic publish/messages/received) || return 0
+    [ "$stored" -gt "$retained" ] && [ "$received" != "$(cat received 2>/dev/null)" ] || return 0
+    if [ -e mosquitto.db ]; then
+        age_s=$(($(date +%s) - $(stat -c %Y mosquitto.db)))
+        [ "$age_s" -lt 0 ] || [ "$(stat -c %s mosquitto.db)" -le $((age_s * SAVED_BYTES_PER_S)) ] || return 0
+    fi
+    pid=$(broker_pid) && kill -USR1 "$pid" && echo "$received" >received
+}
+
+# Mosquitto logs only the first drop for each client, so the health check logs that drops continue.
+report_drops() {
+    dropped=$(statistic publish/messages/dropped) || return 0
     [ "$dropped" != "$(cat dropped 2>/dev/null || echo 0)" ] || return 0
     [ "$dropped" = 0 ] || echo "$dropped messages were dropped since the start because a client's queue is full" \
         >>"/proc/$(cat mosquitto.pid)/fd/2" || return 0
@@ -256,10 +295,11 @@ health() {
 accounts() {
     [ "$(accounts_digest)" != "$(cat accounts.sha256 2>/dev/null)" ] || return 0
     check_extra_accounts
+    check_account_topics
     hash_passwords "$ACCOUNTS" "$EXTRA_ACCOUNTS"
     rm -f accounts.sha256
     commit_passwords
-    if [ -z "$ACCOUNT_TOPICS" ]; then signal HUP; else restart; fi
+    if has_restrictions; then restart; else signal HUP; fi
     accounts_digest >accounts.sha256
 }
 
