@@ -14,3 +14,4 @@ engines:
       mechanism: SCRAM-SHA-512       # or SCRAM-SHA-256, PLAIN
       username: plant
       password: ${secret:kafka}      # the file secrets/kafka in the platform's home; or ${file:kafka.password}
+      insecure: false                # true permits the login without tls

@@ -102,7 +102,7 @@ DEVICES = {
         ("in the future",),
     ),
     "github": Device(
-        "webhook:/github?signature=github&secret=shared-secret",
+        "webhook:/github?signature=github&secret=${{secret:github}}",
         "fields: {event: $header.X-GitHub-Event text, run: workflow_run.id int,"
         " ended: workflow_run.updated_at timestamptz}",
         "/github",

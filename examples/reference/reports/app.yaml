@@ -38,6 +38,6 @@ build: [[python3, -m, venv, .venv]]
 build_env: {INDEX_TOKEN: "${secret:index:-none}"}   # for build and test commands
 test: [[python3, --version]]
 shared: [reports.db, archive/]      # persist across releases as symlinks into ${data_dir}
-skip_ignored: true                  # omit the files that Git ignores
 per_node_files: false               # true: confirms that each node has its own copy of these files
+skip_ignored: true                  # false also deploys the files that Git ignores
 keep: 3                             # number of releases to keep

@@ -38,6 +38,7 @@ from headworks.config.reading.yaml_nodes import (
     top_scalar,
 )
 from headworks.config.recipes.binding import Binder
+from headworks.config.recipes.shared_data import check_shared_data
 from headworks.config.schema.platform import Application, ConfigFile
 from headworks.config.schema.units import Service
 from headworks.config.schema.upgrade import ReleaseSettings
@@ -157,16 +158,16 @@ def app_name(directory: Path, source: str) -> str:
     return name
 
 
-def skips_ignored(directory: Path) -> bool | None:
+def skips_ignored(directory: Path) -> bool:
     """Read `skip_ignored`, which is needed before the source is copied."""
     file = next((directory / name for name in APP_FILES if (directory / name).is_file()), None)
     value = core_value(top_scalar(read_regular_file(str(file), TEXT_BYTES_MAX), "skip_ignored")) if file else None
-    return value if isinstance(value, bool) else None
+    return value is not False
 
 
 def load_app(directory: Path, around: PlatformContext, checks: Checks) -> LoadedApp:
     """Load the app from its release directory. Raises ConfigError with all errors."""
-    name, report = app_name(directory, str(directory)), Report()
+    name, report = app_name(directory, str(directory)), Report(is_registered=around.migration is not None)
     file = next(str(directory / path) for path in APP_FILES if (directory / path).is_file())
     sources = read_app(file, name, report)
     if name not in sources.apps:
@@ -269,6 +270,11 @@ class _AppLoading(Loading):
         self.tests[declared.name] = _commands(declared.settings.test, declared.node, "test", declared.context)
         declared = msgspec.structs.replace(declared, stored_lists=lambda: self.around.stored_lists().get(declared.name))
         return super().built(declared)
+
+    def _provide(self) -> None:
+        super()._provide()
+        if self.generates_secrets and not self.report.is_registered:  # otherwise another node has accepted the release
+            check_shared_data(self.units.values(), self.around.platform.units)
 
     def _resolve_settings(self, app: LoadingApp, settings: Application) -> Application:
         """Substitute variables in the deployment settings."""

@@ -16,7 +16,7 @@ _REFERENCE = regex(r"\$\{[^}]*\}?")
 # The second form has delimiters that should have been percent-encoded. NUL stands for a reference.
 _URL_PASSWORD = regex(r"""://[^\s/:@]*:([^\s/?#"']+|(?![\d\0]+[/?#])(?:(?!://)[^\s@"'])+(?:@[^\s/?#@"']*)*)@""")
 _CHAT_WEBHOOK = regex(r"(?:hooks\.slack\.com/\w+|/api/webhooks|/webhookb2)/([\w@/-]+)")
-_URL_OPTION = regex(r"_ur[il]=")  # `token_url` is no token
+_ORDINARY_OPTION = regex(r"_ur[il]=|credentials=aws\b")  # `token_url` is no token
 _YAML_PAIR = regex(r"""(?<![\w./-])["']?(\w[\w.-]{0,63})["']?:[ \t]+(?="([^"]*)|'([^']*)|([^\s{\[].*))""")
 _LIST_OPTION = regex(r"""--?(\w[\w.-]{0,63})["']?,\s*["']?([^\s,\]"'-][^\s,\]"']*)""")
 _NOT_A_VALUE = regex(r"(?:^|[_.-])(?:url|uri|file|dir|path|id|secrets|credentials)$", re.IGNORECASE)
@@ -76,7 +76,7 @@ def _spans_in_value(text: str) -> Iterator[tuple[int, int]]:
     for match in (*_URL_PASSWORD.finditer(literal), *_CHAT_WEBHOOK.finditer(literal)):
         if match[1].strip("\0"):
             yield match.span(1)
-    for secret in set(secret_rules.in_text(_URL_OPTION.sub(" ", _REFERENCE.sub("${}", text)))):
+    for secret in set(secret_rules.in_text(_ORDINARY_OPTION.sub(" ", _REFERENCE.sub("${}", text)))):
         if value := re.escape(secret.rstrip(",]}")):
             yield from (match.span() for match in re.finditer(rf"""(?<=[= "']){value}(?!\w)""", literal))
     for match in _LIST_OPTION.finditer(text):

@@ -22,7 +22,7 @@ from headworks.config.building.alerts import build_alerts
 from headworks.config.building.broker import build_broker
 from headworks.config.building.build import build_pools, build_unit
 from headworks.config.building.calendars import build_calendars
-from headworks.config.building.cluster import build_streams
+from headworks.config.building.cluster import build_streams, with_streams
 from headworks.config.building.cluster_store import build_store
 from headworks.config.building.console import build_console
 from headworks.config.building.console_https import with_console_relay, with_relay_url
@@ -43,7 +43,6 @@ from headworks.config.building.timetables import build_timetable
 from headworks.config.building.topics import build_topics, check_partitions, check_shared_topics
 from headworks.config.building.values import build_values
 from headworks.config.building.volumes import DeclaredVolume, attach_volumes, build_volumes, volume_reference
-from headworks.config.inline_secrets import has_literal_password
 from headworks.config.node_name import node_name
 from headworks.config.reading.applied_from import AppliedFrom, applied_from
 from headworks.config.reading.diagnostics import ConfigError, Diagnostic, Location, Report
@@ -252,8 +251,7 @@ class Loading:
             self._add_implied_units(app, zone)
             self._check_unused(app)
         for name, (declared, spec) in self.units.items():
-            streams = self.streams if spec.uses_topics else spec.streams
-            updated = msgspec.structs.replace(spec, streams=streams, release=self.sources.release)
+            updated = with_streams(declared, msgspec.structs.replace(spec, release=self.sources.release), self.streams)
             if not self.may_move:
                 updated = msgspec.structs.replace(updated, node=None, needs=None, exclusive=False, lease_s=0.0)
             self.units[name] = (declared, updated)
@@ -366,7 +364,6 @@ class Loading:
             self.pools = build_pools(declared, settings.pools)
             self.pool_names = set(_mapping(rest.get("pools")).entries)
             self.alerts = build_alerts(declared, settings.alerts)
-            _warn_of_literal_passwords(_mapping(rest.get("backup")).only(["to"]), self.report)
             self.outbound = build_outbound(declared, settings.outbound, self.checks)
             self.sql = build_sql(declared, settings.sql, self.checks)
             self.console = build_console(declared, settings.console)
@@ -479,8 +476,6 @@ class Loading:
             hint = "did you mean `node`?" if stray == "nodes" else "remove it; it configures a service from a recipe"
             self.report.add(unit.keys[stray], f"`{stray}` requires `use`", hint, width=len(stray))
             unit = unit.only(unit.entries.keys() - {stray})
-        if section == "stages":
-            _warn_of_literal_passwords(unit.only(["from", "to", "lookup"]), self.report)
         settings, invalid = validate_section(model, unit, context)
         calendars = self.calendars[app.name]
         declared = Declared(app.name, name, kind, location, unit, settings, invalid, zone, context, calendars)
@@ -588,16 +583,6 @@ class Loading:
                 location, message, "rename one of the units; names must be unique within an app", width=len(name)
             )
         self.names.add(f"{app.name}/{name}")
-
-
-def _warn_of_literal_passwords(addresses: MappingNode, report: Report) -> None:
-    """The addresses of stages and backups accept a literal password, which other addresses reject."""
-    for _, leaf in _leaves(addresses, ()):
-        for node in leaf.items if isinstance(leaf, SequenceNode) else [leaf]:
-            if has_literal_password(text_of(node)):
-                message = "a literal password is stored unencrypted with the configuration"
-                hint = "run `hw secret set NAME`, and write ${secret:NAME} in its place"
-                report.warn_unquoted(node.location, message, hint)
 
 
 def _not_a_map_error(kind: Kind, name: str, node: Node) -> tuple[str, str]:

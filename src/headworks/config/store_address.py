@@ -12,6 +12,9 @@ from importlib.util import find_spec
 from urllib.parse import parse_qsl
 
 from headworks.foundation import installer
+from headworks.foundation.client_tls import FILE_OPTIONS
+from headworks.foundation.plaintext import admit_plaintext
+from headworks.foundation.postgresql_tls import VERIFIED, has_tls_mode, servers_of
 
 EMBEDDED = "embedded"
 CLIENTS = {  # scheme → the extra that it requires, and a module that shows whether the extra is installed
@@ -42,6 +45,19 @@ def address_problems(address: str) -> Iterator[tuple[str, str]]:
     hosts = location.partition("/")[0]
     if re.search(r"\s", rest) or (not hosts and not scheme.startswith("postgres")):
         yield f"the {scheme} address has no host", f"allowed: {EXAMPLES}"
+
+
+def admit_store(address: str) -> str:
+    """Return a valid address without its opt-out. Raises Refused if it exposes credentials.
+
+    Unlike a stage, the store does not default to `verify-full`: nodes that cannot reach it cannot be reconfigured.
+    """
+    if address.startswith("postgres"):
+        remedy = f"add `sslmode={VERIFIED}`"
+        return address if has_tls_mode(address) else admit_plaintext(address, remedy, hosts=servers_of(address))
+    options = dict(parse_qsl(address.partition("?")[2]))
+    has_tls = options.get("tls", "true" if options.keys() & FILE_OPTIONS else "false") == "true"
+    return address if has_tls else admit_plaintext(address, "add `tls=true`")
 
 
 def missing_client(address: str) -> tuple[str, str] | None:

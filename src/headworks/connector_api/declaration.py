@@ -71,6 +71,7 @@ class Scheme(NamedTuple):
     is_local: bool = False  # `Address.place` is a path; backups, renames and remote operation treat it as data
     is_database: bool = False  # `Address.name` is a table with typed columns
     is_encrypted: bool = False  # a plan warns if such an address is replaced with an unencrypted one
+    plaintext_remedy: Callable[[Address], str] = lambda _: ""  # how options would encrypt it; see `plaintext.py`
     has_independent_servers: bool = False  # the members of a replicated service do not share their data
     plain_name: Callable[[str], str] = str  # one spelling for all that mean the same `Address.name`
     plain_server: Callable[[str], str] = str  # likewise for the text between colon and query, without credentials

@@ -22,6 +22,7 @@ from typing import NamedTuple
 from urllib.parse import quote, urlsplit
 
 from headworks.errors import Error
+from headworks.foundation.client_tls import ClientTls
 from headworks.foundation.http_client import (
     LINE_BYTES_MAX,
     header_problem,
@@ -32,6 +33,7 @@ from headworks.foundation.http_client import (
     receive_fields,
     request_head,
 )
+from headworks.foundation.plaintext import OPT_OUT, crosses_network, hosts_of, split_opt_out
 from headworks.host.port_owners import CheckedRun, Processes, foreign_listener
 from headworks.host.process_exit import wait_for_exit
 from headworks.host.run_connection import Address, connect, connect_to_run
@@ -124,7 +126,7 @@ async def _probe_run(probe: Probe, checked: CheckedRun, context: ProbeContext) -
 async def _probe_connection(probe: Probe, connection: socket.socket, context: ProbeContext) -> ProbeResult:
     assert isinstance(probe.target, str)
     if probe.kind == "http":
-        return await _http(probe, connection, reads_text=context.reads_text)
+        return await _http(probe, connection, context)
     connection.close()
     return ProbeResult(True, "connected")
 
@@ -132,6 +134,8 @@ async def _probe_connection(probe: Probe, connection: socket.socket, context: Pr
 def _describe_error(error: Exception) -> str:
     if isinstance(error, ConnectionRefusedError):
         return "connection refused"
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return f"cannot verify the certificate: {error.verify_message}; append `#{OPT_OUT}` if you trust the network"
     return (getattr(error, "strerror", None) or str(error) or type(error).__name__).lower()
 
 
@@ -167,16 +171,25 @@ def local_port(probe: Probe) -> int:
     return port if host == "::1" or host.startswith("127.") else 0
 
 
-async def _http(probe: Probe, connection: socket.socket, *, reads_text: bool = False) -> ProbeResult:
-    """Send a GET and read the status line, plus the body of a failed response if `reads_text`.
+def tls_context(probe: Probe, secrets: Sequence[str]) -> ssl.SSLContext:
+    """Verify the server only if a secret would cross the network. A unit's certificate rarely names its address."""
+    url, is_insecure = split_opt_out(str(probe.target))
+    sends_secret = any(
+        name.lower() == "authorization" or any(secret in value for secret in secrets)
+        for name, value in probe.headers.items()
+    )
+    if sends_secret and not is_insecure and crosses_network(hosts_of(url)):
+        return ClientTls().context(url)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context
 
-    Certificates are not verified, because a unit's certificate is rarely valid for its loopback address.
-    """
+
+async def _http(probe: Probe, connection: socket.socket, context: ProbeContext) -> ProbeResult:
+    """Send a GET and read the status line, plus the body of a failed response if the context asks for it."""
     status, parts = probe.status, urlsplit(str(probe.target))
-    tls = None
-    if parts.scheme == "https":
-        tls = ssl.create_default_context()
-        tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+    tls = tls_context(probe, context.secrets) if parts.scheme == "https" else None
     try:
         name = parts.hostname if tls else None
         reader, writer = await asyncio.open_connection(
@@ -194,7 +207,7 @@ async def _http(probe: Probe, connection: socket.socket, *, reads_text: bool = F
         if code is None:
             return ProbeResult(False, "invalid HTTP response")
         ok = code == status if status else 200 <= code < (500 if status == NO_SERVER_ERROR else 400)
-        text = await _text(reader) if reads_text and not ok else ""
+        text = await _text(reader) if context.reads_text and not ok else ""
     finally:
         writer.close()
     return ProbeResult(ok, (f"HTTP {code}" if ok or not status else f"HTTP {code} instead of {status}") + text)

@@ -17,6 +17,7 @@ import msgspec
 
 from headworks.errors import Refused
 from headworks.foundation.addresses import is_loopback
+from headworks.foundation.plaintext import admit_plaintext
 from headworks.notifications.apprise_pagers import ENDPOINTS, parse_pager
 from headworks.notifications.pagers import PAGERS, PagerDestination
 
@@ -85,6 +86,16 @@ def parse_destination(url: str) -> Destination:
     if not is_valid or parts.scheme not in ("http", "https", "smtp", "smtps"):
         raise Refused("the URL needs a supported scheme, a host and a valid port", hint=SYNTAX)
     return _parse_web(parts) if parts.scheme.startswith("http") else _parse_mail(parts)
+
+
+def admit_destination(url: str) -> str:
+    """Return the URL without its opt-out. Raises Refused if it exposes credentials."""
+    scheme = url.partition("://")[0].lower()
+    if scheme == "http":
+        return admit_plaintext(url, "use https://", has_login=bool(re.search(r"^[^/]*//[^/?#]*@|[?#&]token=", url)))
+    if scheme == "smtp" and re.search(r"[?&]starttls=false(&|$)", unquote(url)):
+        return admit_plaintext(url, "remove `starttls=false`")
+    return url
 
 
 def recipient_name(written: str) -> str:
@@ -159,8 +170,6 @@ def _parse_mail(parts: SplitResult) -> MailDestination:
     encryption: Encryption = "tls" if parts.scheme == "smtps" else "starttls" if starttls == "true" else "none"
     if bool(user) != bool(password):
         raise Refused("a mail login needs a user name and a password", hint="write smtp://USER:${secret:NAME}@HOST")
-    if user and encryption == "none" and not is_loopback(host):
-        raise Refused(f"the password would be sent to {host} unencrypted", hint="remove `starttls=false`")
     server = MailServer(host, parts.port or MAIL_PORTS[encryption], encryption, user, password, options.get("ca", ""))
     return MailDestination(server, sender, recipients)
 

@@ -26,7 +26,7 @@ unit.ready()
 for record in topics.read("levels"):
     print("read", record.json(), flush=True)
 """
-UNIT = "services:\n  writer: {command: [python, writer.py], ready: {notify: 60s}}\n"
+UNIT = "services:\n  writer: {command: [python, writer.py], ready: {notify: 60s}, uses_topics: true}\n"
 
 
 @pytest.fixture(scope="module")

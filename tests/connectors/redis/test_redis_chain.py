@@ -8,12 +8,13 @@ from importlib.resources import files
 
 import pytest
 
-from support.cli import site
+from support.cli import Site, site
 from support.modbus import modbus_server
 from support.ports import free_port
 from support.postgresql import NO_SYNC, postgresql
 from support.recipes import service_site
-from support.redis import redis_server
+from support.redis import PASSWORD, Server, redis_server
+from support.secret_commands import set_secret
 from support.waiting import wait_for
 
 CHAIN = """
@@ -54,11 +55,17 @@ def test_the_example_uses_the_provisioned_server():
         wait_for(lambda: "Redis has no field of tank:2" in here.hw("status").out)
 
 
+def url_with_secret(here: Site, redis: Server) -> str:
+    set_secret(here, "redis", PASSWORD).good()
+    return redis.url.replace(PASSWORD, "${secret:redis}")
+
+
 @pytest.mark.slow
 def test_a_window_over_a_stream_survives_a_restart_and_a_flush():
     with redis_server() as redis, site() as here:
         query = "select count(*) as entries from records"
-        here.up(f'stages:\n  count: {{from: "{redis.url}?stream=a:b", window: 1s, late: 2s, sql: "{query}", to: sums}}')
+        url = url_with_secret(here, redis)
+        here.up(f'stages:\n  count: {{from: "{url}?stream=a:b", window: 1s, late: 2s, sql: "{query}", to: sums}}')
         for total in (50, 100):
             redis.run_all(["flushall", *["xadd a:b * n 1"] * 50])
             here.hw("restart", "count").good()
@@ -75,7 +82,7 @@ def test_a_chain_through_redis_is_exact_under_kills_and_reports_a_flush():
         site() as here,
     ):
         url = database.url("plant")
-        here.up(CHAIN.format(modbus=port, redis=redis.url, postgresql=url))
+        here.up(CHAIN.format(modbus=port, redis=url_with_secret(here, redis), postgresql=url))
 
         def rows():
             exists = database.ask("select to_regclass('readings')", "plant")

@@ -27,6 +27,7 @@ services:
     command: [sh, -c, 'echo "starting with $KEY"; echo "$KEY" | base64; env; exec sleep 86400']
     env: {KEY: "${secret:canary}", PLAIN_PASSWORD: "written-into-the-file", DB: hunter, LOG: info}
     ready: spawned
+    uses_topics: true
 """
 
 

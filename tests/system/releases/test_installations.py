@@ -70,7 +70,7 @@ def test_variables_persist_reuse_the_build_and_return_with_a_rollback(here: Site
     assert "would replace an installation of twin" in here.hw("deploy", str(source), "--app", "twin").err
 
 
-def test_a_push_deploys_an_installation_and_ignored_files_are_reported(here: Site) -> None:
+def test_a_push_deploys_an_installation_and_ignored_files_are_omitted(here: Site) -> None:
     source = source_of(here, "wiki")
     (source / ".gitignore").write_text(".env\ncache/\n")
     (source / "cache").mkdir()
@@ -85,7 +85,9 @@ def test_a_push_deploys_an_installation_and_ignored_files_are_reported(here: Sit
     assert git(source, "push", remote, "main").returncode == 0
     assert web(here, "preview")["GREETING"] == "pushed"
 
-    assert "files that Git ignores: .env, cache;" in here.hw("deploy", str(source)).good().err
-    (source / "app.yaml").write_text((source / "app.yaml").read_text() + "skip_ignored: true\n")
-    assert "Git ignores" not in here.hw("deploy", str(source)).good().err
-    assert {path.name for path in (here.home / "modules/wiki/current").iterdir()}.isdisjoint({".env", "cache"})
+    current = here.home / "modules/wiki/current"
+    here.hw("deploy", str(source)).good()
+    assert {path.name for path in current.iterdir()}.isdisjoint({".env", "cache"})
+    (source / "app.yaml").write_text((source / "app.yaml").read_text() + "skip_ignored: false\n")
+    here.hw("deploy", str(source)).good()
+    assert {path.name for path in current.iterdir()} >= {".env", "cache"}

@@ -14,6 +14,7 @@ from support.cli import Site, site
 from support.ports import free_port
 from support.receivers import http_server
 from support.recipes import service_site
+from support.secret_commands import set_secret
 from support.shipped_recipes import declare
 from support.waiting import TIMEOUT_S, wait_for
 
@@ -34,12 +35,13 @@ def test_mqtt_messages_flow_from_a_provisioned_broker_through_a_window() -> None
     with service_site() as here:
         port = free_port()
         (here.folder / "schema.json").write_text(SCHEMA)
+        set_secret(here, "wrong", "wrong-password").good()
         here.up(f"""{declare("mosquitto", port=port)}
 commit_interval: 2s
 topics: {{raw: {{schema: schema.json}}}}
 stages:
   sensors: {{from: "service:server/plant/#", to: raw}}
-  denied: {{from: "mqtt://nobody:wrong-password@127.0.0.1:{port}/#", to: other}}
+  denied: {{from: "mqtt://nobody:${{secret:wrong}}@127.0.0.1:{port}/#", to: other}}
   sums: {{from: raw, to: sums, window: 1s, sql: select sum(n) as n from records}}
 """)
         assert list(json.loads(here.hw("status", "--json").out)["unsubscribed"]) == ["main/denied"]
@@ -87,10 +89,11 @@ def test_a_webhook_stores_every_accepted_request() -> None:
 
     with site() as here, http_server() as server, ThreadPoolExecutor(4) as pool:
         (here.folder / "schema.json").write_text(SCHEMA)
+        set_secret(here, "hook", "s3cret-token").good()
         here.up(f"""
 topics: {{orders: {{schema: schema.json}}}}
 stages:
-  hooks: {{from: "webhook:/orders?token=s3cret-token", listen: {{http: "tcp://127.0.0.1:{port}"}}, to: orders}}
+  hooks: {{from: "webhook:/orders?token=${{secret:hook}}", listen: {{http: "tcp://127.0.0.1:{port}"}}, to: orders}}
   open: {{from: "webhook:/", listen: {{http: "tcp://127.0.0.1:{open_port}"}}, to: orders}}
   forward: {{from: orders, to: "{server.url}/in#batch=100"}}
 """)
@@ -140,10 +143,11 @@ def test_webhooks_read_forms_get_uploads_and_line_protocol() -> None:
         return list(map(json.loads, here.hw("topic", "tail", topic, "--raw").good().out.splitlines()))
 
     with site() as here:
+        set_secret(here, "hook", "s3cret").good()
         here.up(f"""
 stages:
   station:
-    from: "webhook:/up/*?methods=GET,POST&token=s3cret&parameter=PASSWORD&headers=X-Id"
+    from: "webhook:/up/*?methods=GET,POST&token=${{secret:hook}}&parameter=PASSWORD&headers=X-Id"
     listen: {{http: "tcp://127.0.0.1:{station}"}}
     fields: {{tempf: tempf float, site: $path.-1, event: $query.event, sender: $header.X-Id}}
     to: weather

@@ -23,6 +23,7 @@ from support.modbus import modbus_server
 from support.mosquitto import mosquitto
 from support.ports import free_port
 from support.postgresql import postgresql
+from support.secret_commands import set_secret
 from support.waiting import TIMEOUT_S, wait_for
 
 TIMESTAMPTZ = "timestamp with time zone"
@@ -98,6 +99,7 @@ def plant(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Plant]:
         site() as here,
     ):
         database = server.url("plant")
+        set_secret(here, "github", "shared-secret").good()
         here.up(platform(database, ports, mqtt=hub.url, api=api, modbus=f"modbus://127.0.0.1:{modbus_port}"))
         subscribers = [name for name, device in DEVICES.items() if device.source.startswith("{mqtt}")]
         wait_for(lambda: here.hw("logs", *subscribers).out.count("subscribed") >= len(subscribers))

@@ -11,7 +11,7 @@ from headworks.operations.applied_files import files_read
 from headworks.streams.kafka.connection import ClusterConnection
 from support.config import loaded_from
 
-UNIT = "services: {web: {command: [sh]}}\ntasks: {load: {command: [sh]}}\n"
+UNIT = "services: {web: {command: [sh], uses_topics: true}}\ntasks: {load: {command: [sh], uses_topics: true}}\n"
 
 
 def configuration(sasl: str) -> str:

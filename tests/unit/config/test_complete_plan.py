@@ -24,6 +24,7 @@ GROUPS = yaml.safe_load(Path(__file__).with_name("plan_keys.yaml").read_text())
 SAME_KEYS = {"AppAlerts": "Alerts", **dict.fromkeys(("Class", "Service", "Task", "Stage"), "Unit")}
 NOT_IN_A_SPEC = {
     "Platform.version": "has no effect",
+    "Sasl.insecure": "only permits the other settings",
     "Platform.app": "selects the app that is compared",
     "Unit.nodes": "is part of a replicated service's definition; see test_setting_changes.py",
 }
@@ -33,8 +34,8 @@ RELEASE_KEYS = {  # the new value, and the line of `hw deploy --plan`
     "Platform.build_env": ({"PASSWORD": "hunter2-hunter2"}, "build_env.PASSWORD: (none) → ‹redacted›"),
     "Platform.test": ([["make", "check"]], "test: (none) → make check"),
     "Platform.shared": (["uploads/"], "shared: (none) → uploads/"),
-    "Platform.skip_ignored": (False, "skip_ignored: (none) → false"),
     "Platform.per_node_files": (True, "per_node_files: false → true"),
+    "Platform.skip_ignored": (False, "skip_ignored: true → false"),
     "Platform.keep": (2, "keep: 3 → 2"),
     "Platform.secrets": ({"db": "generate"}, "secrets.db: (none) → generate"),
     "Unit.test": ([["true"]], "services.web.test: (none) → true"),

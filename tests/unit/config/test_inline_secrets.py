@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from headworks.cli.main import main
-from headworks.config import load
+from headworks.config import ConfigError, load
 from headworks.config.inline_secrets import mask_line, mask_settings
 
 PASSWORD = "hunter22"
@@ -63,7 +63,7 @@ def test_errors_and_the_text_of_hw_config_hide_passwords(
 ) -> None:
     monkeypatch.setenv("HEADWORKS_HOME", str(tmp_path / "home"))
     valid = "platform: test\ntopics: {raw: {}}\n"
-    valid += f"stages: {{poll: {{from: 'https://me:{PASSWORD}@api.test/#every=1m', to: raw}}}}\n"
+    valid += f"services: {{poll: {{command: [sh], env: {{URL: 'https://me:{PASSWORD}@api.test/'}}}}}}\n"
     invalid = (
         f"alerts: {{to: 'https://me:{PASSWORD}@chat.test'}}\n"
         f"outbound: {{proxy: 'http://me:{PASSWORD}@proxy.test:3128'}}\n"
@@ -79,12 +79,14 @@ def test_errors_and_the_text_of_hw_config_hide_passwords(
     assert main(["validate", str(tmp_path), *options]) and PASSWORD not in "".join(capsys.readouterr())
 
 
-def test_a_literal_password_of_a_stage_or_backup_is_a_warning(tmp_path: Path) -> None:
+def test_a_literal_password_of_a_stage_or_backup_is_refused(tmp_path: Path) -> None:
     (tmp_path / "platform.yaml").write_text(
         f"platform: test\nbackup: {{to: 'rest:https://me:{PASSWORD}@nas.test/plant'}}\ntopics: {{raw: {{}}}}\n"
         f"stages:\n  a: {{from: raw, to: ['https://api.test/#token={PASSWORD}']}}\n"
         "  b: {from: raw, to: 'https://api.test/#token=${secret:api}'}\n"
+        f"  c: {{from: raw, to: c, sql: from records, lookup: {{t: 'postgresql://u:{PASSWORD}@db/x?table=t'}}}}\n"
     )
-    warnings = [warning for warning in load(tmp_path).warnings if "literal password" in warning.message]
-    assert [warning.line for warning in warnings] == [2, 5]
-    assert not any(PASSWORD in warning.render() for warning in warnings)
+    with pytest.raises(ConfigError) as raised:
+        load(tmp_path)
+    assert [error.line for error in raised.value.errors if "literal password" in error.message] == [2, 5, 7]
+    assert not any(PASSWORD in error.render() for error in raised.value.errors)

@@ -180,7 +180,8 @@ def test_a_unit_finds_the_cluster_in_its_environment(tmp_path: Path) -> None:
     password.chmod(0o600)
     sasl = "{mechanism: PLAIN, username: plant, password: '${file:kafka.password}'}"
     engines = f"engines: {{streams: {{servers: [k1:9093, k2:9093], tls: ca.pem, sasl: {sasl}}}}}\n"
-    unit = loaded_from(tmp_path, f"platform: p\n{engines}services: {{web: {{command: [sh]}}}}\n").spec.units["main/web"]
+    web = "services: {web: {command: [sh], uses_topics: true}}\n"
+    unit = loaded_from(tmp_path, f"platform: p\n{engines}{web}").spec.units["main/web"]
     assert "sesame" not in repr(unit)
     cluster = connection_of("/h", unit.streams)
     launch = expand_unit(unit, structs.replace(facts(), bootstrap="k1:9093,k2:9093", cluster=cluster))

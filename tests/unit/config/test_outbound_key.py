@@ -35,7 +35,7 @@ def platform(directory: Path, setting: str) -> PlatformSpec:
         ("{proxy: 'http://proxy.test'}", "must be an HTTP URL"),
         ("{proxy: 'socks5://proxy.test:1080'}", "must be an HTTP URL"),
         ("{proxy: 'http://me:hunter22@proxy.test:3128'}", "a literal password is not allowed"),
-        ("{proxy: 'http://me:${secret:absent}@proxy.test:3128'}", "`absent` does not exist"),
+        ("{proxy: 'http://me:${secret:absent}@proxy.test:3128#insecure=true'}", "`absent` does not exist"),
         ("{no_proxy: 'a.test,b.test'}", "is not a domain, address or network"),
         ("{no_proxy: ['a.test:80']}", "is not a domain, address or network"),
         ("{ca: absent.pem}", "does not exist"),

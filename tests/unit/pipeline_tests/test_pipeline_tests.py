@@ -21,7 +21,7 @@ env_file: .env
 services:
   db: {use: postgresql}
 stages:
-  sensors: {from: "mqtt://reader:${secret:mqtt}@broker/plant/#", fields: {n: data.n float}, to: raw}
+  sensors: {from: "mqtts://reader:${secret:mqtt}@broker/plant/#", fields: {n: data.n float}, to: raw}
   copy: {from: raw, to: copy}
   sums: {from: raw, window: 1m, sql: "${file:sums.sql}", to: "service:db?table=sums"}
   replica: {from: raw, sql: select * from records where n > 0, to: ["service:db?table=n&upsert=id", log]}

@@ -49,7 +49,7 @@ lazy from headworks.notifications.destinations import format_for
 lazy from headworks.notifications.mail import Mail
 lazy from headworks.notifications.webhook import Webhook
 lazy from headworks.operations.alarms.mail_progress import send_mail
-lazy from headworks.operations.alarms.options import parse_server, read_headers, read_url
+lazy from headworks.operations.alarms.options import admit_webhook, parse_server, read_headers, read_url
 lazy from headworks.operations.alarms.task_input import build_alert, read_records, sample_alert
 lazy from headworks.operations.times import ahead, instant, seconds_of
 
@@ -360,6 +360,7 @@ def webhook(cli: CliContext, /, url: str | None, url_file: str | None, **options
     the environment variable WEBHOOK_URL.
     """
     url, headers = read_url(url, url_file), read_headers(options["headers"], options["header_file"])
+    url = admit_webhook(url, headers, has_header_file=bool(options["header_file"]))
     message, _ = _input(cli, is_test=options["is_test"])
     form = options["form"] or format_for(url)
     deliver(Webhook(url, headers, form, message, outbound=_outbound(cli)).send, options["timeout_s"])

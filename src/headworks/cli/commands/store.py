@@ -25,6 +25,7 @@ from headworks.errors import from_dict
 from headworks.foundation.sizes import size
 from headworks.operations.times import clock
 lazy from headworks.client.store_file import saved_entries
+lazy from headworks.config.store_address import admit_store
 lazy from headworks.operations.hosted_store import hosting
 lazy from headworks.operations.hosted_store.hosting import recover_majority, remove_superseded
 lazy from headworks.store.types import VALUE_BYTES_MAX
@@ -110,7 +111,7 @@ def move(cli: CliContext, address: str, replace: bool, force: bool) -> None:
     platform.yaml has the same effect. Units keep running. If the migration is interrupted, either the old or the new
     store is in effect; run the command again to resume.
     """
-    body = {"address": address, "replace": replace, **({"force": True} if force else {})}
+    body = {"address": admit_store(address), "replace": replace, **({"force": True} if force else {})}
     response = cli.client().fetch(StorePlaceShape, "PUT", "/v1/nodes/store", body, timeout_s=MOVE_TIMEOUT_S)
     remove_superseded(cli.client(), cli.message)
     _show_location(cli, response)

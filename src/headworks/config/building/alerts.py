@@ -4,11 +4,12 @@ import re
 from fnmatch import fnmatchcase
 from typing import Literal
 
+from headworks.config.building.credentials import LITERAL_PASSWORD, admitted
 from headworks.config.building.declared import Declared, KeyPath
 from headworks.config.schema.alerts import Alerts
 from headworks.errors import Refused
 from headworks.model.specs import AlertRoute, AlertSettings
-from headworks.notifications.destinations import APPRISE, WebDestination, parse_destination
+from headworks.notifications.destinations import APPRISE, WebDestination, admit_destination, parse_destination
 from headworks.notifications.pagers import PagerDestination
 
 HEARTBEAT_S_MIN = 1.0
@@ -60,9 +61,9 @@ def destination_url(declared: Declared, written: str, path: KeyPath, only: Liter
         declared.refuse(path, "an Apprise URL must use a secret, because it usually contains a token", hint)
         return url
     if _LITERAL_CREDENTIAL.search(url):
-        message = "a literal password is not allowed because the configuration is stored and displayed"
-        declared.refuse(path, message, "run `hw secret set NAME`, and write ${secret:NAME} in its place")
+        declared.refuse(path, *LITERAL_PASSWORD)
         return url
+    url = admitted(declared, path, url, admit_destination)
     try:
         destination = parse_destination(_REFERENCE.sub("1", url))
         if only == "web" and not isinstance(destination, WebDestination):

@@ -10,6 +10,8 @@ Read next: `config/cluster_connection.py`, which reads the secrets when a client
 import os
 import re
 
+from msgspec.structs import replace
+
 from headworks.config.building.addresses import is_host, is_port
 from headworks.config.building.declared import Declared
 from headworks.config.building.host_checks import Checks
@@ -18,7 +20,11 @@ from headworks.config.building.private_files import secret_reference
 from headworks.config.reading.yaml_nodes import MappingNode, SequenceNode
 from headworks.config.schema.streams import Sasl, Streams, Tls
 from headworks.config.schema.validate import find_node
+from headworks.errors import Refused
 from headworks.foundation.addresses import is_loopback
+from headworks.foundation.plaintext import hosts_of, require_local
+from headworks.model.scheduling import triggers
+from headworks.model.specs import UnitSpec
 from headworks.streams.kafka.connection import SCHEME, ClusterConnection
 
 KEY_PATH = ("engines", "streams")
@@ -51,11 +57,25 @@ def build_streams(declared: Declared, settings: Streams, checks: Checks) -> str:
         declared.refuse(path, f"too many servers (maximum {SERVERS_MAX})", "list only a few; clients discover the rest")
     tls, sasl = settings.tls, settings.sasl
     _check_tls(declared, tls or Tls(), checks)
-    if sasl is not None and tls is None:
-        exposed = "the password crosses" if sasl.mechanism == "PLAIN" else "records cross"
-        hint = "set `tls: true` if the cluster has a SASL_SSL listener"
-        declared.warn((*KEY_PATH, "sasl"), f"without `tls`, {exposed} the network in plain text", hint)
+    if sasl is not None and tls is None and not sasl.insecure:
+        remedy = "set `tls: true` and use a SASL_SSL listener"
+        try:
+            require_local(hosts_of(SCHEME + ",".join(servers)), remedy, "add `insecure: true`")
+        except Refused as error:
+            declared.refuse((*KEY_PATH, "sasl"), error.message, error.hint, key=True)
     return _connection(declared, tuple(servers), (tls, sasl), checks).url()
+
+
+def with_streams(declared: Declared, spec: UnitSpec, streams: str) -> UnitSpec:
+    """Give a unit the streams engine. One with a password goes only to the units that are known to use topics."""
+    is_known_user = (
+        "uses_topics" in declared.settings.model_fields_set
+        or spec.stage is not None
+        or any(isinstance(trigger, triggers.Data) for trigger in spec.triggers)
+    )
+    if not is_known_user and not declared.context.report.is_registered and ClusterConnection.from_url(streams).secrets:
+        return replace(spec, uses_topics=False)
+    return replace(spec, streams=streams) if spec.uses_topics else spec
 
 
 def _connection(

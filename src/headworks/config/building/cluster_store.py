@@ -2,11 +2,12 @@
 
 from pathlib import Path
 
+from headworks.config.building.credentials import admitted
 from headworks.config.building.declared import Declared
 from headworks.config.building.host_checks import Checks
 from headworks.config.reading.variables import late_references
 from headworks.config.secrets import private_problem, secret_hint, secret_problem
-from headworks.config.store_address import address_problems, missing_client
+from headworks.config.store_address import address_problems, admit_store, missing_client
 from headworks.foundation import installer
 
 KEY_PATH = ("engines", "store")
@@ -22,6 +23,7 @@ def build_store(declared: Declared, written: str, checks: Checks) -> str:
     for message, hint in address_problems(address):
         declared.refuse(KEY_PATH, message, hint)
         return address
+    address = admitted(declared, KEY_PATH, address, admit_store)
     if checks.machine and (missing := missing_client(address)) and not installer.can_install():
         declared.refuse(KEY_PATH, *missing)
     if checks.home is not None:

@@ -4,10 +4,12 @@ import os
 import re
 import ssl
 from contextlib import suppress
+from functools import partial
 from ipaddress import ip_network
 from pathlib import Path
 
 from headworks.config.building.addresses import is_host
+from headworks.config.building.credentials import LITERAL_PASSWORD, admitted
 from headworks.config.building.declared import Declared
 from headworks.config.building.host_checks import Checks
 from headworks.config.building.private_files import secret_reference
@@ -16,6 +18,7 @@ from headworks.config.outbound import PROXY_SYNTAX, is_proxy_url
 from headworks.config.reading.text_files import read_text
 from headworks.config.schema.outbound import OutboundConnections
 from headworks.errors import Refused
+from headworks.foundation.plaintext import admit_plaintext
 from headworks.model.specs import OutboundSettings
 
 CA_BYTES_MAX = 64 * 1024
@@ -40,14 +43,16 @@ def build_outbound(declared: Declared, settings: OutboundConnections, checks: Ch
 def _proxy(declared: Declared, written: str, checks: Checks) -> str:
     path = ("outbound", "proxy")
     url = declared.text(written, *path, secrets=True).strip()
+    if has_literal_password(url):
+        declared.refuse(path, *LITERAL_PASSWORD)
+        return url
+    url = admitted(
+        declared, path, url, partial(admit_plaintext, remedy="have the proxy accept this machine without a login")
+    )
     for reference in _REFERENCE.findall(url):
         secret_reference(declared, reference, path, checks, "proxy-password")
-    if _REFERENCE.fullmatch(url):  # the secret holds the URL
-        return url
-    if has_literal_password(url):
-        message = "a literal password is not allowed because the configuration is stored and displayed"
-        declared.refuse(path, message, "run `hw secret set NAME`, and write ${secret:NAME} in its place")
-    elif not is_proxy_url(_REFERENCE.sub("1", url)):
+    is_in_secret = _REFERENCE.fullmatch(url)
+    if not is_in_secret and not is_proxy_url(_REFERENCE.sub("1", url)):
         declared.refuse(path, "the proxy must be an HTTP URL with a host and a port", PROXY_SYNTAX)
     return url
 

@@ -7,12 +7,14 @@ Read next: `triggers.py`; `cross_checks.py`, for errors that involve several uni
 """
 
 import re
+from functools import partial
 from typing import Any
 from zoneinfo import ZoneInfo
 lazy from zoneinfo import available_timezones
 
 from headworks.config.building.addresses import address_problem
 from headworks.config.building.containers import forwarded_target
+from headworks.config.building.credentials import admitted
 from headworks.config.building.declared import Declared
 from headworks.config.building.proxy import DEFAULT_CHECK, private_target
 from headworks.config.reading.layers import MAIN
@@ -22,6 +24,7 @@ from headworks.config.schema.units import Task
 from headworks.config.schema.upgrade import SmokeTest
 from headworks.foundation.durations import duration_text
 from headworks.foundation.http_client import header_problem
+from headworks.foundation.plaintext import admit_plaintext, has_credentials
 from headworks.model.limits import EVERY_S_MIN
 from headworks.model.specs import Probe, Ready, Restart, Upgrade
 from headworks.model.supervision.proxy import PORT_VARIABLE
@@ -183,6 +186,12 @@ def _probe(declared: Declared, settings: Any, path: tuple[str | int, ...], kind:
         declared.refuse((*path, "every"), "the check interval is too short", allowed, key=True)
     if settings.timeout <= 0:
         declared.refuse((*path, "timeout"), "the timeout must be greater than 0", key=True)
+    headers = _headers(declared, settings.headers, (*path, "headers"))
+    if kind == "http" and isinstance(target, str) and target.startswith("http://"):
+        has_login = any(name.lower() == "authorization" or has_credentials(value) for name, value in headers.items())
+        target = admitted(
+            declared, (*path, kind), target, partial(admit_plaintext, remedy="use https://", has_login=has_login)
+        )
     return Probe(
         kind=kind,
         target=target,
@@ -190,7 +199,7 @@ def _probe(declared: Declared, settings: Any, path: tuple[str | int, ...], kind:
         timeout_s=settings.timeout,
         failures=getattr(settings, "failures", 3),
         status=settings.status,
-        headers=_headers(declared, settings.headers, (*path, "headers")),
+        headers=headers,
     )
 
 

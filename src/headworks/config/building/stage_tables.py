@@ -3,6 +3,7 @@
 import re
 from collections.abc import Mapping
 
+from headworks.config.building.credentials import check_literal_password
 from headworks.config.building.declared import Declared
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.schema.stages import Stage
@@ -31,6 +32,7 @@ def build_lookups(declared: Declared, settings: Stage) -> dict[str, str]:
             declared.refuse(path, f"`{name}` cannot be the name of a lookup", hint, key=True)
             continue
         lookups[name] = text = declared.text(written, *path, secrets=True)
+        check_literal_password(declared, path, text)
         try:
             address = parse_lookup(_REFERENCE.sub(UNRESOLVED, text))
         except ValueError as error:

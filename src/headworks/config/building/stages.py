@@ -12,6 +12,7 @@ from pathlib import Path
 
 import msgspec
 
+from headworks.config.building.credentials import admitted, check_literal_password
 from headworks.config.building.declared import Declared
 from headworks.config.building.device_lists import build_device_interval, build_lists, build_units
 from headworks.config.building.similar_stages import suggest_device_lists
@@ -22,6 +23,7 @@ from headworks.config.reading.variables import VariableError, expand
 from headworks.config.schema.stages import Stage
 from headworks.connector_api.declaration import COMMIT_INTERVAL_S, unresolved_options
 from headworks.connector_api.fields import check_fields
+from headworks.connector_api.plaintext import admit_stage_address
 from headworks.connector_api.registry import (
     SOURCES,
     TARGETS,
@@ -244,6 +246,8 @@ def _window(declared: Declared, settings: Stage, sql: str) -> float:
 
 def _address(declared: Declared, written: str, *path: str | int) -> str:
     text = declared.text(written, *path, secrets=True)
+    check_literal_password(declared, path, text)
+    text = admitted(declared, path, text, admit_stage_address)
     try:
         address = parse_with_placeholders(text)
     except ValueError as error:

@@ -1,8 +1,11 @@
 """Builds the engine for the latest readings from `engines: {values: …}`: embedded, optionally with Redis."""
 
 import re
+from functools import partial
 
+from headworks.config.building.credentials import admitted
 from headworks.config.building.declared import Declared
+from headworks.foundation.plaintext import admit_plaintext
 
 KEY_PATH = ("engines", "values")
 _REDIS = re.compile(r"rediss?://\S+")
@@ -22,4 +25,6 @@ def build_values(declared: Declared, written: str) -> str:
         declared.refuse(
             KEY_PATH, "a literal password is not allowed because the configuration is stored and displayed", hint
         )
+    elif address.startswith("redis://"):
+        return admitted(declared, KEY_PATH, address, partial(admit_plaintext, remedy="use rediss://"))
     return address

@@ -121,6 +121,7 @@ class Report(Struct):
     folders: dict[str, str] = field(default_factory=dict)
     list_files: set[str] = field(default_factory=set)  # the paths of `hosts` and `tags`
     node_list_files: set[str] = field(default_factory=set)  # those whose rows are assigned to nodes
+    is_registered: bool = False  # the files are those of a release that was accepted earlier
 
     def directory_of(self, file: str) -> str:
         """The absolute path of the directory that contains a file."""
@@ -134,10 +135,6 @@ class Report(Struct):
     def warn(self, location: Location, message: str, hint: str = "", *, width: int = 1) -> None:
         """Record a warning about something that is valid but probably unintended."""
         self.warnings[self._make_diagnostic(location, message, hint, width)] = None
-
-    def warn_unquoted(self, location: Location, message: str, hint: str) -> None:
-        """Record a warning without quoting its line, which holds a password."""
-        self.warnings[Diagnostic(location.file, location.line, location.col, message, hint)] = None
 
     def raise_errors(self) -> None:
         """Raise ConfigError with all errors in source order, if there are any."""

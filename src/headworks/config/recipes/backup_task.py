@@ -5,9 +5,14 @@ from pathlib import Path
 
 from pydantic import ValidationError
 
+from headworks.config.building.credentials import LITERAL_PASSWORD
+from headworks.config.inline_secrets import has_literal_password
+from headworks.config.reading.variables import VariableError
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, plain
 from headworks.config.schema.backup import Backup
 from headworks.config.schema.validate import ValidationContext
+from headworks.errors import Refused
+from headworks.foundation.plaintext import admit_plaintext, split_opt_out
 from headworks.model.offsite import RECIPE, TASK
 
 EVERY_S_MIN = 10.0
@@ -23,7 +28,7 @@ def with_backup_task(tree: MappingNode, context: ValidationContext, home: str | 
         settings = Backup.model_validate(plain(section), context=context.scope)
     except ValidationError:
         return tree  # reported with the other top-level keys
-    if problem := _problem(tree, section, settings):
+    if problem := _problem(tree, section, settings) or _credentials_problem(settings, context):
         key, message, hint = problem
         context.report.add(section.entries[key].location if key else location, message, hint)
         return tree
@@ -53,6 +58,9 @@ def with_backup_task(tree: MappingNode, context: ValidationContext, home: str | 
     if settings.drill_every:
         variables["drill_check"] = f"{min(settings.drill_every, DRILL_CHECK_S):.0f}"
     repository = scalar(path) if is_directory and not to.startswith("/") else section.entries["to"]
+    if isinstance(repository, ScalarNode):
+        address, _ = split_opt_out(repository.text)
+        repository = ScalarNode(repository.location, address, address) if address != repository.text else repository
     later = {name: scalar(value) for name, value in _later_settings(settings).items()}
     task: dict[str, Node] = {
         "use": scalar(RECIPE),
@@ -68,6 +76,22 @@ def _later_settings(settings: Backup) -> dict[str, str]:
     if settings.verify_per_day is not None:
         env["BACKUP_VERIFY"] = str(settings.verify_per_day)
     return env
+
+
+def _credentials_problem(settings: Backup, context: ValidationContext) -> tuple[str, str, str] | None:
+    """Only a REST server receives a password. Requests to S3 are signed, and restic encrypts the data itself."""
+    try:
+        repository = context.scope.resolve(str(settings.to), "")
+    except VariableError:
+        return None  # reported with the task
+    if has_literal_password(repository):
+        return "to", *LITERAL_PASSWORD
+    if repository.startswith("rest:http://"):
+        try:
+            admit_plaintext(repository, "use rest:https://", has_login="RESTIC_REST_PASSWORD" in settings.env)
+        except Refused as error:
+            return "to", error.message, error.hint
+    return None
 
 
 def _problem(tree: MappingNode, section: MappingNode, settings: Backup) -> tuple[str, str, str] | None:

@@ -15,7 +15,8 @@ class OutboundConnections(Section):
 
     proxy: Text | None = Field(
         default=None,
-        description="The proxy for HTTP and HTTPS: `http://HOST:PORT` or `http://USER:${secret:NAME}@HOST:PORT`.",
+        description="The proxy for HTTP and HTTPS: `http://HOST:PORT` or "
+        "`http://USER:${secret:NAME}@HOST:PORT#insecure=true`.",
     )
     no_proxy: Annotated[list[Constant], one_or_many] = Field(
         default=[],

@@ -40,6 +40,7 @@ class Sasl(Section):
     password: Text = Field(
         description="The password, as `${file:path}` or `${secret:name}`. The file must be readable only by its owner."
     )
+    insecure: Boolean = Field(default=False, description="Log in to servers on other machines without `tls`.")
 
 
 def as_tls(value: Any) -> Any:

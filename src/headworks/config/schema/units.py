@@ -382,7 +382,8 @@ class Unit(Section):
     uses_topics: Boolean = Field(
         default=True,
         description="With `false`, the unit gets no broker address or credentials, and a change of `engines.streams` "
-        "does not restart it. Recipes default to `false`.",
+        "does not restart it. Recipes default to `false`. If `engines.streams` has a password, so do all units "
+        "except stages and tasks with a data trigger.",
     )
     success_exit: list[Integer] = Field(default=[], description="Exit statuses other than 0 that count as success.")
     listen: dict[str, Text] = Field(

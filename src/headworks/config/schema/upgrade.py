@@ -123,10 +123,10 @@ class ReleaseSettings(Section):
         description="Confirms that each node has its own copy of `shared` and `${data_dir}`. Without it, an app that "
         "would divide these files among several nodes is refused.",
     )
-    skip_ignored: Boolean | None = Field(
-        default=None,
-        description="Whether `hw deploy DIRECTORY` omits the files that Git ignores, such as `.env`. Default: they are "
-        "deployed, with a warning. Only in app.yaml itself.",
+    skip_ignored: Boolean = Field(
+        default=True,
+        description="Whether `hw deploy DIRECTORY` omits the files that Git ignores, such as `.env`. Only in "
+        "app.yaml itself.",
     )
     keep: Integer = Field(
         default=3,

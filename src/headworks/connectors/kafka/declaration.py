@@ -59,7 +59,20 @@ def _validate_connection(address: Address) -> Problem | None:
     return Problem(f"SASL authentication requires `{missing[0]}`", f"add `&{missing[0]}=…`") if missing else None
 
 
-KAFKA = Scheme("kafka", "Kafka", _parse_kafka, extra="kafka", slots=TOPIC_SLOTS, form="kafka://HOST:PORT/TOPIC")
+def _plaintext_remedy(address: Address) -> str:
+    is_plaintext = settings_in(address.place).get(PROTOCOL, "").upper() == "SASL_PLAINTEXT"
+    return f"write `{PROTOCOL}=SASL_SSL`" if is_plaintext else ""
+
+
+KAFKA = Scheme(
+    "kafka",
+    "Kafka",
+    _parse_kafka,
+    extra="kafka",
+    slots=TOPIC_SLOTS,
+    form="kafka://HOST:PORT/TOPIC",
+    plaintext_remedy=_plaintext_remedy,
+)
 _GUARANTEE = "exactly once, within the topic's retention"
 SOURCES = (
     Connector(TOPIC, "headworks.stage.kafka.topics:create_source", guarantee=_GUARANTEE),

@@ -61,6 +61,15 @@ def _validate(address: Address) -> Problem | None:
     return server_problem(address._replace(options={}))
 
 
+def _plaintext_remedy(address: Address) -> str:
+    """Unless the channel is encrypted, the server decides whether the password is, and for which certificate."""
+    if "@" not in address.place:
+        return ""
+    if address.options.keys().isdisjoint(_SECURITY):
+        return "add `certificate`, `key` and `server_certificate`"
+    return "remove `mode=Sign`" if address.options.get("mode") == "Sign" else ""
+
+
 def _check_fields(address: Address, fields: Mapping[str, str]) -> Iterator[FieldProblem]:
     if "subtree" in address.options:
         if fields:
@@ -91,7 +100,7 @@ def _hidden_fields(fields: Mapping[str, object], quality: str) -> Collection[str
 
 
 SOURCE = Connector(
-    Scheme("opc.tcp", "OPC UA", _parse, extra="opcua", form="opc.tcp://HOST"),
+    Scheme("opc.tcp", "OPC UA", _parse, extra="opcua", form="opc.tcp://HOST", plaintext_remedy=_plaintext_remedy),
     "headworks.connectors.opcua.runtime.backfill_source:open_source",
     {
         "every": Option(

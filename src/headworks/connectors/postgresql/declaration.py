@@ -85,7 +85,7 @@ TARGETS = (
         {**table_targets.OPTIONS, "epoch": _check_epoch},
         table_targets.validate,
         recompute="headworks.connectors.postgresql.runtime.recompute:create_range",
-        writing_options=("sslmode", "connect_timeout"),
+        writing_options=("sslmode", "sslrootcert", "insecure", "connect_timeout"),
     ),
 )
 EXTRAS = {"postgresql": ("psycopg",)}

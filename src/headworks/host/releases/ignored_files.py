@@ -18,7 +18,7 @@ def ignored_paths(source: Path) -> list[str]:
         )
     except (OSError, subprocess.SubprocessError) as error:
         cause = os.fsdecode(getattr(error, "stderr", None) or b"").partition("\n")[0] or error
-        hint = "remove `skip_ignored`, or deploy with `git push`"
+        hint = "set `skip_ignored: false` to deploy them too, or deploy with `git push`"
         raise Refused(f"cannot list the ignored files of {source}: {cause}", hint=hint) from None
     names = [os.fsdecode(name).rstrip("/") for name in result.stdout.split(b"\0") if name]
     return [] if "." in names else names  # a directory that is ignored as a whole is build output

@@ -10,6 +10,7 @@ from urllib.parse import quote
 import msgspec
 lazy import psycopg
 
+from headworks.foundation.postgresql_tls import with_verification
 from headworks.native.accounts import account_named, effective_uid
 
 ROWS_MAX = 1
@@ -43,7 +44,7 @@ def _sqlite(query: DatabaseQuery) -> str:
 
 def _postgresql(query: DatabaseQuery) -> str:
     timeout_s = max(2, round(query.timeout_s))
-    with psycopg.connect(query.address, connect_timeout=timeout_s) as connection:
+    with psycopg.connect(with_verification(query.address), connect_timeout=timeout_s) as connection:
         connection.read_only = True
         return _text(connection.execute(query.query.encode()).fetchone())
 

@@ -2,13 +2,14 @@
 
 import os
 import re
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from pathlib import Path
 from urllib.parse import urlsplit
 
 from headworks.config.reading.text_files import read_text
 from headworks.errors import Refused
-from headworks.foundation.addresses import is_loopback
+from headworks.foundation.plaintext import admit_plaintext, split_opt_out
+from headworks.foundation.redact import is_secret_name
 from headworks.notifications.destinations import MAIL_PORTS, Encryption, MailServer
 
 HEADER = re.compile(r"([!#$%&'*+.^_`|~0-9A-Za-z-]+):[ \t]*([\x20-\x7e]*)")
@@ -50,6 +51,12 @@ def read_url(argument: str | None, path: str | None) -> str:
     return url
 
 
+def admit_webhook(url: str, headers: Collection[str], *, has_header_file: bool) -> str:
+    """Return the URL without its opt-out. Raises Refused if the headers would expose credentials."""
+    has_login = has_header_file or any(name.lower() == "authorization" or is_secret_name(name) for name in headers)
+    return admit_plaintext(url, "use https://", has_login=has_login) if url.lower().startswith("http://") else url
+
+
 def parse_server(address: str, *, starttls: bool, tls: bool, user: str, password_file: str | None) -> MailServer:
     """Validate `HOST[:PORT]` and the login options. The password comes from the file or from SMTP_PASSWORD."""
     if starttls and tls:
@@ -57,7 +64,7 @@ def parse_server(address: str, *, starttls: bool, tls: bool, user: str, password
             "cannot use --starttls and --tls together", hint="use --starttls for port 587 or --tls for port 465"
         )
     encryption: Encryption = "starttls" if starttls else "tls" if tls else "none"
-    match = re.fullmatch(r"(?:\[([^\]]+)\]|([^:\s\[\]]+))(?::(\d{1,5}))?", address)
+    match = re.fullmatch(r"(?:\[([^\]]+)\]|([^:\s\[\]]+))(?::(\d{1,5}))?", split_opt_out(address)[0])
     if match is None or int(match[3] or 1) not in range(1, 65536):
         raise Refused(f"cannot use {address!r} as a mail server", hint="write HOST or HOST:PORT")
     host, port = match[1] or match[2], int(match[3] or MAIL_PORTS[encryption])
@@ -66,8 +73,8 @@ def parse_server(address: str, *, starttls: bool, tls: bool, user: str, password
         raise Refused(
             f"cannot log in as {user} without a password", hint="set SMTP_PASSWORD or pass --password-file FILE"
         )
-    if user and encryption == "none" and not is_loopback(host):
-        raise Refused(f"cannot send a password to {host} unencrypted", hint="add --starttls or --tls")
+    if user and encryption == "none":
+        admit_plaintext(address, "add --starttls or --tls", has_login=True, hosts=[host])
     return MailServer(host, port, encryption, user, password)
 
 

@@ -10,9 +10,11 @@ from headworks.config.importers.merging import free_name
 from headworks.config.inline_secrets import has_literal_password, mask_value
 from headworks.config.reading.variables import escape
 from headworks.connector_api.declaration import Connector
+from headworks.connector_api.plaintext import admit_stage_address
 from headworks.connector_api.registry import SOURCES, connector_by_prefix, parse_address
 from headworks.connector_api.servers import file_name
 from headworks.errors import Refused
+from headworks.foundation.plaintext import OPT_OUT
 from headworks.model.stage.specs import Address
 
 URL_CHARS_MAX = 2000
@@ -52,9 +54,12 @@ def parse_url(url: str) -> DeviceUrl:
         raise Refused("cannot use the URL: the end of its password is ambiguous", hint=_ENCODING_HINT)
     text = _with_absolute_files(connector.complete_address(url), connector)
     try:
+        text = admit_stage_address(text)
         address = parse_address(text)
     except ValueError as error:
         raise Refused(f"cannot use the URL: {error}") from None
+    except Refused as error:
+        raise Refused(f"cannot use the URL: {error.message}", hint=error.hint) from None
     connector = connector.for_address(address)
     if problem := connector.problem(address):
         raise Refused(f"cannot use the URL: {problem.message}", hint=problem.hint)
@@ -92,4 +97,13 @@ def without_passwords(url: str, secrets: dict[str, str], taken: Collection[str])
         location = escape(match["before"]) + reference(match["password"]) + escape(match["after"])
     else:
         location = escape(location)
-    return location + mark + "&".join(map(option, query.split("&")))
+    return _with_opt_out(location + mark + "&".join(map(option, query.split("&"))))
+
+
+def _with_opt_out(source: str) -> str:
+    """Restore the opt-out that `parse_url` has required and removed."""
+    try:
+        admit_stage_address(source)
+    except Refused:
+        return f"{source}{'&' if '?' in source else '?'}{OPT_OUT}"
+    return source

@@ -63,7 +63,7 @@ from headworks.operations.releases.node_settings import (
     with_blocked_units,
     with_row_digests,
 )
-from headworks.operations.releases.source_choices import continued, ignored_files, ignored_warning, shared_secrets
+from headworks.operations.releases.source_choices import continued, shared_secrets, skipped_files
 
 LABEL_DIGITS = 10  # of the digest, used to label an unnamed release
 Known = Callable[[str], Mapping[str, str]]  # an app's registered releases: name → digest
@@ -154,10 +154,10 @@ class _Preparation:
         """Copy and validate the source. Returns its app, label, manifest and settings."""
         home = Path(self.around.home)
         manifest: Manifest = {}
-        skipped, ignored = ignored_files(self.source.path, home)
         if self.source.is_release:
             copy_release(AppFolder(home, self.source.app), self.source.release, self.folder.path)
         else:
+            skipped = skipped_files(self.source.path, home)
             manifest = copy_source(self.source.path, self.folder.path, without=[home.resolve(), *skipped])
         declared = app_name(self.folder.path, self.source.shown)
         app = AppFolder(home, self._install(declared))
@@ -167,10 +167,10 @@ class _Preparation:
         checks = Checks(environment=dict(os.environ), home=secrets_home, pending_secrets=self._awaited_secrets)
         loaded = self.load(self.folder.path, checks)
         check_labels(loaded, self.around)
-        self.shared_directories = {name for name in loaded.settings.shared if (self.folder.path / name).is_dir()}
+        roots = (self.folder.path, self.source.path)  # Git usually ignores a shared directory, so the copy lacks it
+        self.shared_directories = {name for name in loaded.settings.shared for root in roots if (root / name).is_dir()}
         manifest = _remove_shared(manifest, self.folder.path, loaded.settings.shared)
         for warning in (
-            *ignored_warning(ignored, manifest),
             *shared_secrets(app.name, loaded, self.around.platform.units),
             *(() if self.source.release else unknown_node_warnings(loaded.spec, self.around.home)),
         ):

@@ -1,41 +1,21 @@
 """Decides which files of a source are deployed, and as which app."""
 
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from headworks.config.deployed_app import APP_FILES, LoadedApp, skips_ignored
 from headworks.config.secrets import referenced_secrets
 from headworks.errors import Refused
 from headworks.host.releases.ignored_files import ignored_paths, is_in_work_tree
-from headworks.host.releases.sources import Manifest
-from headworks.model.escaping import escape
 from headworks.model.releases.installations import Installation
 from headworks.model.specs import UnitSpec
 
-NAMES_SHOWN_MAX = 5
 
-
-def ignored_files(source: Path, home: Path) -> tuple[Sequence[Path], Sequence[str]]:
-    """The ignored paths to leave out, and those to warn about. Raises Refused."""
-    if source.resolve().is_relative_to(home.resolve()) or not is_in_work_tree(source):
-        return (), ()
-    if skips := skips_ignored(source):
-        return [source.resolve() / name for name in ignored_paths(source)], ()
-    with suppress(Refused):
-        return (), ignored_paths(source) if skips is None else ()
-    return (), ()
-
-
-def ignored_warning(ignored: Sequence[str], manifest: Manifest) -> Iterator[str]:
-    """Warn about the ignored paths that are part of the release."""
-    present = {str(parent) for name in manifest for parent in (Path(name), *Path(name).parents)} if ignored else set()
-    if names := [escape(name) for name in ignored if name in present]:
-        more = f" and {len(names) - NAMES_SHOWN_MAX} more" if len(names) > NAMES_SHOWN_MAX else ""
-        yield (
-            f"warning: the release includes files that Git ignores: {', '.join(names[:NAMES_SHOWN_MAX])}{more}; "
-            f"set `skip_ignored: true` in {APP_FILES[0]} to omit them, or `false` to keep them"
-        )
+def skipped_files(source: Path, home: Path) -> list[Path]:
+    """The paths that Git ignores, unless the app keeps them. Raises Refused."""
+    if source.resolve().is_relative_to(home.resolve()) or not is_in_work_tree(source) or not skips_ignored(source):
+        return []
+    return [source.resolve() / name for name in ignored_paths(source)]
 
 
 def continued(existing: Installation | None, app: str, declared: str, *, may_create: bool) -> Installation:

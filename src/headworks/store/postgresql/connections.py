@@ -21,6 +21,7 @@ from psycopg import errors
 from psycopg.conninfo import conninfo_to_dict
 
 from headworks.errors import Denied, Error, Refused, Unavailable
+from headworks.foundation.postgresql_tls import with_system_cas
 from headworks.store.errors import DiskFull, NotSent, Unknown
 from headworks.store.postgresql.primary import Primary, ServerConnection, first_line
 from headworks.store.postgresql.requests import Row
@@ -113,7 +114,7 @@ class Connections:
                 return connection
             await connection.close()
         try:
-            return await self._primary.connect(parse_address(self._address()))
+            return await self._primary.connect(parse_address(with_system_cas(self._address())))
         except psycopg.Error as error:
             raise self._translated(error, writes=False) from error
 

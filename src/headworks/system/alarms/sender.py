@@ -33,6 +33,7 @@ from headworks.notifications.destinations import (
     AppriseDestination,
     Destination,
     WebDestination,
+    admit_destination,
     parse_destination,
 )
 from headworks.notifications.mail import Mail
@@ -190,6 +191,8 @@ def resolve(home: Path, url: str) -> Destination:
     """Parse a configured URL. Its secrets are read for each attempt, so a rotation needs no restart."""
     prefix = APPRISE if url.startswith(APPRISE) else ""
     try:
-        return parse_destination(prefix + expand_url(str(home), url.removeprefix(prefix)))
+        expanded = prefix + expand_url(str(home), url.removeprefix(prefix))
+        is_in_secret = url.startswith("${")  # other URLs were admitted with the configuration
+        return parse_destination(admit_destination(expanded) if is_in_secret else expanded)
     except Refused as error:
         raise Undelivered(error.message, hint=error.hint) from None

@@ -36,8 +36,8 @@ ODD = [
 @pytest.mark.parametrize(
     ("url", "written", "password"),
     [
-        ("mqtt://a:p%2Fw@hub/x@y", "mqtt://a:${secret:device-password-2}@hub/x@y", "p/w"),
-        ("mqtt://a:p@w:${x}@hub:1883", "mqtt://a:${secret:device-password-2}@hub:1883/#", "p@w:${x}"),
+        ("mqtts://a:p%2Fw@hub/x@y", "mqtts://a:${secret:device-password-2}@hub/x@y", "p/w"),
+        ("mqtt://a:p@w:${x}@hub?insecure=true", "mqtt://a:${secret:device-password-2}@hub/#?insecure=true", "p@w:${x}"),
         ("plugin:scale://hub?token=abcdefgh", "plugin:scale://hub?token=${secret:device-password-2}", "abcdefgh"),
         ("mqtt://hub/${x}?qos=0", "mqtt://hub/$${x}?qos=0", None),
         ("mqtt://hub?qos=0", "mqtt://hub/#?qos=0", None),
@@ -47,6 +47,11 @@ def test_passwords_become_secrets_with_unused_names(url: str, written: str, pass
     secrets = dict[str, str]()
     assert without_passwords(parse_url(url).text, secrets, {"device-password"}) == written
     assert secrets.get("device-password-2") == password
+
+
+def test_a_password_is_not_sent_to_a_device_unencrypted() -> None:
+    with pytest.raises(Refused, match=r"use mqtts://; or append `\?insecure=true`"):
+        parse_url("mqtt://a:hunter2@hub")
 
 
 @pytest.mark.parametrize(

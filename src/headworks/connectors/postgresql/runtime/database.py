@@ -10,6 +10,7 @@ from psycopg import errors
 
 from headworks.errors import Conflict, Denied, Error, Refused, Unavailable
 from headworks.foundation.addresses import strip_credentials
+from headworks.foundation.postgresql_tls import TLS_HINT, has_tls_mode, with_verification
 from headworks.stage.databases.database import COMPUTED, NO_UNIQUE_INDEX, quoted
 
 CONNECT_S = 5
@@ -73,7 +74,7 @@ class PostgresqlDatabase:
                 self._connection.pgconn.consume_input()  # detects that without blocking or sending anything
             else:
                 self._connection = psycopg.connect(
-                    self._url,
+                    with_verification(self._url),
                     connect_timeout=CONNECT_S,
                     tcp_user_timeout=RESPONSE_TIMEOUT_MS,
                     keepalives_idle=PROBE_S,
@@ -157,4 +158,5 @@ class PostgresqlDatabase:
         if isinstance(error, psycopg.ProgrammingError | psycopg.NotSupportedError | errors.DependentObjectsStillExist):
             code = NO_UNIQUE_INDEX if isinstance(error, errors.InvalidColumnReference) else None
             return Conflict(f"cannot use {self._name}: {message}", code=code)
-        return Unavailable(f"cannot reach {self._name}: {message}")
+        is_unverified = not has_tls_mode(self._url) and ("certificate" in message or "SSL was required" in message)
+        return Unavailable(f"cannot reach {self._name}: {message}", hint=TLS_HINT if is_unverified else "")
