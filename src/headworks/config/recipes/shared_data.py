@@ -7,11 +7,11 @@ for each app would hide the objects that it has already stored.
 from collections.abc import Iterable, Mapping
 
 from headworks.config.building.declared import Declared
-from headworks.model.recipes.provisions import Client
+from headworks.model.recipes.provisions import PLACEHOLDERS, Client
 from headworks.model.specs import UnitSpec
 from headworks.names import short
 
-_SHARED_BY_RECIPE = {"redis": "keys", "valkey": "keys", "s3": "buckets"}
+_SHARED_DATA = {"REDIS_URL": "keys", "S3_BUCKET": "buckets"}  # by a variable that the binding sets
 
 
 def check_shared_data(units: Iterable[tuple[Declared, UnitSpec]], applied: Mapping[str, UnitSpec]) -> None:
@@ -22,8 +22,9 @@ def check_shared_data(units: Iterable[tuple[Declared, UnitSpec]], applied: Mappi
     for declared, spec in units:
         for binding in spec.bindings:
             provision = provisions.get(binding.client.service)
-            if provision is not None and provision.recipe in _SHARED_BY_RECIPE:
-                _check_client(declared, binding.client, clients, _SHARED_BY_RECIPE[provision.recipe])
+            for variable, template in provision.env.items() if provision else ():
+                if variable in _SHARED_DATA and PLACEHOLDERS["namespace"] not in template:
+                    _check_client(declared, binding.client, clients, _SHARED_DATA[variable])
 
 
 def _check_client(declared: Declared, client: Client, others: Iterable[Client], data: str) -> None:
