@@ -32,4 +32,4 @@ class SecretFilter:
         """Redact known secrets in a JSON response."""
         if not self._redactor.has_known(body.decode("utf-8", "replace")):
             return body
-        return msgspec.json.encode(self._redactor.cleaned(msgspec.json.decode(body)))
+        return msgspec.json.encode(self._redactor.cleaned_response(msgspec.json.decode(body)))

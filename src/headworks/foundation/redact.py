@@ -108,6 +108,20 @@ class Redactor:
             }
         return value
 
+    def cleaned_response(self, response: Any) -> Any:
+        """Like `cleaned`, but a reading that equals a secret also becomes the mark. Its type changes, so this suits
+        only a response on its way to a user.
+        """
+        return self.cleaned(self._without_numbers(response) if self.numbers else response)
+
+    def _without_numbers(self, value: Any, field: str = "") -> Any:
+        if isinstance(value, dict):
+            return {name: self._without_numbers(item, name) for name, item in value.items()}
+        if isinstance(value, list):
+            return [self._without_numbers(item, field) for item in value]
+        is_reading = field in ("value", "values") and isinstance(value, int | float)
+        return MARK if is_reading and value in self.numbers else value
+
     def __call__(self, text: str) -> str:
         text = self.known(text)
         for pattern in _PATTERNS:

@@ -117,3 +117,9 @@ def test_no_fragment_remains_after_overlap_or_truncation() -> None:
 def test_a_password_that_equals_a_name_leaves_identifiers_intact() -> None:
     response = {"run": "shop/web#1", "output": ["shop"], "env": {"name": "shop"}}
     assert Redactor(["shop"]).cleaned(response) == {"run": "shop/web#1", "output": [MARK], "env": {"name": MARK}}
+
+
+def test_a_response_hides_readings_that_equal_a_secret() -> None:
+    response = {"pid": 4711, "values": [{"value": 4711.0}, {"value": 47110}, {"values": [1, 4711]}]}
+    expected = {"pid": 4711, "values": [{"value": MARK}, {"value": 47110}, {"values": [1, MARK]}]}
+    assert Redactor(["4711"]).cleaned_response(response) == expected

@@ -100,4 +100,4 @@ def _redacted(body: bytes, redactor: Redactor, caller: Caller, declared: Endpoin
     for wave in response.get("waves", ()):  # the secrets of other releases are unknown, so a plan omits all values
         for change in wave["changes"]:
             change["why"] = list(dict.fromkeys(text.partition(": ")[0] for text in change["why"]))
-    return msgspec.json.encode(redactor.cleaned(response))
+    return msgspec.json.encode(redactor.cleaned_response(response))
