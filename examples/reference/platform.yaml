@@ -8,7 +8,7 @@ include: [common.yaml]          # this file overrides the files that it includes
 engines:                        # storage backends
   streams: embedded             # topics; see cluster.yaml for an external Kafka cluster
   store: embedded               # the cluster store
-  values: embedded            # latest values; to share them through Redis: "redis://:${secret:redis}@host:6379/0"
+  values: embedded            # latest values; to share them through Redis: "rediss://:${secret:redis}@host:6379/0"
 
 console:                        # the web console; `console: true` uses the defaults
   listen: 127.0.0.1:8480
@@ -52,7 +52,7 @@ commit_interval: 10s            # MQTT, Modbus and polling stages commit this of
 #   append_only: false          # true leaves deletion to `hw backup --maintain`
 
 # outbound:                     # for alerts, stages, backups and downloads; commented out, because it needs a proxy
-#   proxy: "http://plant:${secret:proxy}@proxy.example.com:3128"
+#   proxy: "http://plant:${secret:proxy}@proxy.example.com:3128#insecure=true"
 #   no_proxy: [plant.example, 10.0.0.0/8]
 #   ca: [/etc/ssl/private-ca.pem]
 

@@ -259,7 +259,10 @@ class _AppLoading(Loading):
         return settings, zone
 
     def check_deployment(self) -> None:
-        if self.settings is not None and not self.settings.per_node_files and self.around.migration is None:
+        if self.report.is_registered or not self.generates_secrets:  # this node or another has accepted the release
+            return
+        check_shared_data(self.units.values(), self.around.platform.units)
+        if self.settings is not None and not self.settings.per_node_files:
             check_divided_files(self.units.values(), self.settings.shared, self.constants["data_dir"], self.around.home)
 
     def may_run_here(self, unit: UnitSpec) -> bool:
@@ -270,11 +273,6 @@ class _AppLoading(Loading):
         self.tests[declared.name] = _commands(declared.settings.test, declared.node, "test", declared.context)
         declared = msgspec.structs.replace(declared, stored_lists=lambda: self.around.stored_lists().get(declared.name))
         return super().built(declared)
-
-    def _provide(self) -> None:
-        super()._provide()
-        if self.generates_secrets and not self.report.is_registered:  # otherwise another node has accepted the release
-            check_shared_data(self.units.values(), self.around.platform.units)
 
     def _resolve_settings(self, app: LoadingApp, settings: Application) -> Application:
         """Substitute variables in the deployment settings."""

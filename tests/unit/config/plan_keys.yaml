@@ -20,7 +20,7 @@
   set: {ca: b.pem, certificate: b.pem, key: b.key, key_password: "${secret:b}", check_host: false}
 - section: Sasl
   at: engines.streams.sasl
-  file: {engines: {streams: {servers: "k:9092"}}}
+  file: {engines: {streams: {servers: "localhost:9092"}}}
   with: {mechanism: SCRAM-SHA-256, username: a, password: "${secret:a}"}
   set: {mechanism: SCRAM-SHA-512, username: b, password: "${secret:b}"}
 - section: Alerts

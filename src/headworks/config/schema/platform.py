@@ -71,13 +71,14 @@ class Engines(Section):
     store: Text = Field(
         default="embedded",
         description="Location of the cluster store. `embedded` keeps it on the first node. With an external server, "
-        "the cluster survives the loss of that node: `postgresql://USER:${secret:store}@HOST/DATABASE`, "
+        "the cluster survives the loss of that node: "
+        "`postgresql://USER:${secret:store}@HOST/DATABASE?sslmode=verify-full`, "
         "`etcd://HOST,HOST` or `zookeeper://HOST,HOST`. Applying a different address migrates the data.",
     )
     values: Text = Field(
         default="embedded",
         description="Where the latest values are stored: `embedded`, or additionally in Redis to share them with other "
-        "platforms and programs, as in `redis://:${secret:redis}@host:6379/0` or `service:cache`.",
+        "platforms and programs, as in `rediss://:${secret:redis}@host:6379/0` or `service:cache`.",
     )
 
 
