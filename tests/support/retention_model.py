@@ -53,6 +53,10 @@ class RetentionModel:
     def keep_bytes(self) -> float:
         return self._limit("retention.bytes", -1)
 
+    @property
+    def is_strict(self) -> bool:
+        return "retention.strict" in self.configs
+
     def _limit(self, name: str, default: int) -> float:
         limit = int(self.configs.get(name, default))
         return math.inf if limit == -1 else limit
@@ -102,7 +106,7 @@ class RetentionModel:
 
     def _has_expired(self, segment: Segment, written_ms: int, now_ms: int) -> bool:
         is_unread = any(offset < segment.end for group, offset in self.offsets.items() if group not in UNDECLARED)
-        if is_unread and not self.configs:
+        if is_unread and not self.is_strict:
             return False
         return segment.age_ms(now_ms) > self.keep_ms and now_ms - written_ms >= min(self.keep_ms, GRACE_MS)
 
@@ -121,7 +125,7 @@ class RetentionModel:
         if group in UNDECLARED or not self.configs or first >= self.log.stable:
             return None
         ahead = [segment for segment in self.segments if segment.end > first]
-        if unread := self._unread(group):
+        if self.is_strict and (unread := self._unread(group)):
             count = 1 + sum(segment.end <= unread[0] for segment in ahead)  # segments are deleted in order
             if all(segment.age_ms(now_ms) > self.keep_ms / 2 for segment in ahead[:count]):
                 return "time"

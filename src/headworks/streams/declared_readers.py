@@ -1,6 +1,6 @@
 """Declared readers: the consumer groups that belong to stages, data triggers and other units.
 
-Their positions never expire, they hold back the default retention, and other users cannot touch them. The system
+Their positions never expire, they hold back time limits, and other users cannot touch them. The system
 process writes those of its node to `runtime/broker/readers`, so the broker has them while that process is down. Other
 servers publish theirs as offset metadata of the group `hw.readers.NODE`.
 

@@ -28,9 +28,9 @@ WEEKS = f"""
 topics:
   orders: {{retention: forever}}
   invoices: {{retention: forever}}
-  buffer: {{}}
+  buffer: {{retention: 2d}}
   unread: {{}}
-  short: {{retention: 7d}}
+  short: {{retention: {{time: 7d, strict: true}}}}
   sent: {{retention: forever}}
   seen: {{retention: forever}}
 stages:

@@ -171,7 +171,7 @@ def rejected_record(scene: Scene) -> None:
 
 
 def expiring_records(scene: Scene) -> None:
-    here = scene.up("topics: {a: {retention: 20s}, b: {}}\nstages: {copy: {from: a, to: b}}")
+    here = scene.up("topics: {a: {retention: {time: 20s, strict: true}}, b: {}}\nstages: {copy: {from: a, to: b}}")
     scene.produce("1")
     wait_for(lambda: "1" in here.hw("topic", "tail", "b").out, "the first record")
     here.hw("stop", "copy").good()

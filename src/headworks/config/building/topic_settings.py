@@ -15,14 +15,14 @@ from headworks.config.reading.value_parsers import size
 from headworks.config.schema.topics import Topic
 from headworks.errors import Refused
 from headworks.foundation.durations import duration
-from headworks.streams.log.topic_settings import FIXED, IGNORED, KEPT, SETTINGS, settings_of
+from headworks.streams.log.topic_settings import FIXED, IGNORED, KEPT, SETTINGS, STRICT_RETENTION, settings_of
 
 SETTINGS_MAX = 100
 EQUIVALENT_KEYS = {  # setting → the equivalent topic key
     "cleanup.policy": "compact", "retention.ms": "retention", "retention.bytes": "retention",
-    "durability": "durability", "record.schema": "schema",
+    "durability": "durability", "record.schema": "schema", STRICT_RETENTION: "retention.strict",
 }  # fmt: skip
-KNOWN = {*SETTINGS, *KEPT, *FIXED, *IGNORED} - {"durability", "record.schema"}
+KNOWN = {*SETTINGS, *KEPT, *FIXED, *IGNORED} - {"durability", "record.schema", STRICT_RETENTION}
 _UNITS = ((".ms", duration, 1000, "milliseconds"), (".bytes", size, 1, "bytes"))
 
 
@@ -55,7 +55,7 @@ def build_settings(declared: Declared, name: str, topic: Topic, *, external: boo
 def _problem(key: str, text: str, topic: Topic, external: bool) -> tuple[str, str] | None:
     """The message and hint for an invalid setting, or None."""
     topic_key = EQUIVALENT_KEYS.get(key, "")
-    if topic_key in ("durability", "schema"):
+    if topic_key in ("durability", "schema", "retention.strict"):
         return f"`{key}` is not a Kafka setting", f"set `{topic_key}:` on the topic, outside `settings:`"
     if topic_key and topic_key in topic.model_fields_set:
         return f"`{key}` duplicates the topic's `{topic_key}` key", "keep one of them"

@@ -29,7 +29,7 @@ from headworks.model.records.record_schema import CONSTRAINTS, names_old_draft, 
 from headworks.model.records.schema_versions import VERSION, converters_for, parse_version
 from headworks.model.specs import TopicSchema, TopicSpec
 from headworks.model.stage.specs import SHARED
-from headworks.streams.log.topic_settings import SCHEMA_BYTES_MAX
+from headworks.streams.log.topic_settings import SCHEMA_BYTES_MAX, STRICT_RETENTION
 
 NAME = re.compile(r"[A-Za-z0-9._-]{1,200}", re.ASCII)
 _PATTERN = re.compile(r"(?:[A-Za-z0-9._*?-]|\[[^\]]+\])+", re.ASCII)  # an `fnmatch` pattern for topic names
@@ -58,6 +58,8 @@ def build_topics(
         if _check_name(declared, name, known):
             topic = _topic(declared, name, settings, home)
             topic = replace(topic, **build_settings(declared, name, settings, external=external))
+            if settings.retention.strict:
+                topic = replace(topic, settings={**topic.settings, STRICT_RETENTION: "true"})
             is_explicit = "retention" in settings.model_fields_set or "retention.ms" in settings.settings
             yield replace(topic, fixed_retention=is_explicit and topic.has_default_retention)
 
@@ -87,13 +89,18 @@ def _topic(declared: Declared, name: str, settings: Topic, home: str | None) -> 
             f"`{name}` is compacted, but its `retention` also deletes the newest record of a key",
             "remove `retention` to keep these records indefinitely",
         )
-    forever = settings.retention.time == math.inf or (settings.compact and "retention" not in settings.model_fields_set)
+    retention = settings.retention
+    has_only_size = retention.size is not None and "time" not in retention.model_fields_set
+    is_only_compacted = settings.compact and "retention" not in settings.model_fields_set
+    forever = retention.time == math.inf or has_only_size or is_only_compacted
+    if retention.strict and forever:
+        declared.refuse((*path, "retention", "strict"), "`strict` requires a time limit", "add one: `time: 30d`")
     location, _ = declared.at(path, key=True)
     return settings.to_spec(
         TopicSpec,
         name=name,
-        retention_s=None if forever else settings.retention.time,
-        retention_bytes=settings.retention.size,
+        retention_s=None if forever else retention.time,
+        retention_bytes=retention.size,
         schema=None if settings.record is None else _schema(declared, name, settings.record, home),
         accepts=tuple(sorted(set(settings.accepts))),
         device_labels=tuple(dict.fromkeys(settings.device_labels)),

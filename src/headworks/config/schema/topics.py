@@ -15,10 +15,18 @@ from headworks.config.schema.section import Section, number_or_many, scalar_as
 class Retention(Section):
     """How long records are kept. The limit that is reached first applies."""
 
-    time: Lifetime = Field(default=7 * 86400.0, description="Maximum age of records, or `forever`.")
+    time: Lifetime = Field(
+        default=7 * 86400.0,
+        description="Maximum age of records, or `forever`, which is the default if `size` is set. The embedded broker "
+        "keeps older records until all declared readers have consumed them, or the disk is low.",
+    )
     size: Size | None = Field(
         default=None,
-        description="Maximum size of a partition. The oldest records are removed first. Default: unlimited.",
+        description="Maximum size of a partition. The oldest records are removed first, even if they are unread. "
+        "Default: unlimited.",
+    )
+    strict: Boolean = Field(
+        default=False, description="Delete records at `time` even if a declared reader has not consumed them."
     )
 
 
@@ -62,8 +70,7 @@ class Topic(Section):
     )
     retention: Annotated[Retention, BeforeValidator(scalar_as("time"), json_schema_input_type=str | Retention)] = Field(
         default=Retention.defaults(),
-        description="How long records are kept. A duration is shorthand for `{time: …}`. Default: 7 days; the embedded "
-        "broker keeps them longer until all declared readers have consumed them.",
+        description="How long records are kept. A duration is shorthand for `{time: …}`. Default: 7 days.",
     )
     history: Lifetime | None = Field(
         default=None,

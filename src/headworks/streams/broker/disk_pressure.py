@@ -1,24 +1,30 @@
-"""Keeps topics with the default retention from filling the disk.
+"""Keeps topics that wait for their readers from filling the disk.
 
-When space is low, records that all declared readers have consumed are deleted, oldest first. Unread records are never
-deleted. If they fill the disk, their partitions refuse writes while there is still room for readers to commit offsets.
+When space is low, topics with the default retention lose the records that all declared readers have consumed, oldest
+first. If that is not enough, explicit time limits stop waiting for readers, and the loss is reported.
 
-Thresholds: `foundation/disk_space.py`. Topics with an explicit retention or without a declared reader are left alone.
+Unread records of the default retention are never deleted. If they fill the disk, their partitions refuse writes while
+there is still room for readers to commit offsets.
+
+Thresholds: `foundation/disk_space.py`. Topics without a declared reader are left alone.
 """
 
+from collections.abc import Mapping
 from contextlib import suppress
+from itertools import pairwise
 
 from msgspec.structs import replace
 
 from headworks.errors import Error
 from headworks.foundation.disk_space import DiskSpace, disk_space
+from headworks.foundation.timeline import timeline_of
 from headworks.home import Layout
 from headworks.streams.broker.reader_positions import ReaderPositions, topic_of
 from headworks.streams.broker.reader_retention import ReaderRetention
 from headworks.streams.broker.server.event_loop import EventLoop
 from headworks.streams.log.log import Log
 from headworks.streams.log.partition import Partition
-from headworks.streams.log.retention import segments_from
+from headworks.streams.log.retention import segment_age_ms, segments_from
 from headworks.streams.log.topic_settings import SEGMENT_BYTES_MIN
 
 # Multiples of `DiskSpace.low_bytes`:
@@ -47,11 +53,18 @@ class DiskPressure:
         space, needed = self._space(), dict[Partition, dict[str, int]]()
         if space.is_low:
             self._positions.refresh()
+            limited = list[Partition]()
             for partition in self._log.open_partitions():
-                is_default = self._log.topic(topic_of(partition)).has_default_retention
-                if is_default and (offsets := self._positions.needed_in(partition)):
+                if not (offsets := self._positions.needed_in(partition)):
+                    continue
+                if self._log.topic(topic_of(partition)).has_default_retention:
                     needed[partition] = dict(offsets)
-            self._trim({partition: min(offsets.values()) for partition, offsets in needed.items()})
+                else:
+                    limited.append(partition)
+            for partition in self._trim({partition: min(offsets.values()) for partition, offsets in needed.items()}):
+                self._trimmed_ms[topic_of(partition)] = self._loop.now_ms()
+            if self._space().is_low:
+                self._trim({partition: self._expired_before(partition) for partition in limited})
             space = self._space()
         refusing = self._refuse_writes(needed, space)
         since_ms, has_recovered = self._loop.now_ms() - REPORTED_MS, space.free_bytes > RECOVERED * space.low_bytes
@@ -66,20 +79,33 @@ class DiskPressure:
     def _space(self) -> DiskSpace:
         return disk_space(self._log.home / Layout.TOPICS)
 
-    def _trim(self, consumed: dict[Partition, int]) -> None:
-        """`consumed`: the offset before which no declared reader needs a record."""
+    def _expired_before(self, partition: Partition) -> int:
+        """The end of the finished segments that only readers keep beyond the time limit."""
+        settings, offset = partition.settings, partition.log_start
+        now = timeline_of(self._log.home).now()
+        with suppress(Error, OSError):  # damage is reported elsewhere
+            for base, end in pairwise(partition.segments.bases):
+                if not (settings.delete and 0 <= settings.retention_ms < segment_age_ms(partition, base, now)):
+                    break
+                offset = end
+        return offset
+
+    def _trim(self, dispensable: Mapping[Partition, int]) -> set[Partition]:
+        """Delete the oldest segments before these offsets until there is room. Return the affected partitions."""
+        trimmed = set[Partition]()
         candidates: list[tuple[int, int, Partition]] = []
-        for partition, offset in consumed.items():
+        for partition, offset in dispensable.items():
             with suppress(Error, OSError):  # damage is reported elsewhere
-                ends = _consumed_segments(partition, min(offset, partition.last_stable_offset))
+                ends = _segments_before(partition, min(offset, partition.last_stable_offset))
                 candidates += [(partition.segments.written_ms(base), end, partition) for base, end in ends.items()]
         for _, end, partition in sorted(candidates, key=lambda candidate: candidate[:2]):
             with suppress(Error, OSError):  # the next round tries again
                 if (space := self._space()).free_bytes >= TRIM_UNTIL * space.low_bytes:
-                    return
+                    break
                 self._retention.before_deletion(partition, end)
                 partition.delete_records(end)
-                self._trimmed_ms[topic_of(partition)] = self._loop.now_ms()
+                trimmed.add(partition)
+        return trimmed
 
     def _refuse_writes(self, needed: dict[Partition, dict[str, int]], space: DiskSpace) -> dict[str, list[str]]:
         """Other partitions keep accepting writes, so that a stage can drain the backlog."""
@@ -96,7 +122,7 @@ class DiskPressure:
         return {topic: sorted(names) for topic, names in sorted(readers.items())}
 
 
-def _consumed_segments(partition: Partition, offset: int) -> dict[int, int]:
+def _segments_before(partition: Partition, offset: int) -> dict[int, int]:
     """Map the base of each segment before `offset` to its end. Rolls a partly consumed active segment."""
     segments = partition.segments
     if partition.cleaning or offset <= partition.log_start:

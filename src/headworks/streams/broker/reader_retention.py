@@ -11,8 +11,6 @@ import os
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import pairwise
-from typing import NamedTuple
-from weakref import WeakKeyDictionary
 
 import msgspec
 from msgspec.structs import replace
@@ -35,14 +33,6 @@ from headworks.streams.retention_report import RISK_FRACTION, Loss, RetentionRep
 LOSSES_MAX = 1000  # (group, topic) pairs; the least recently reported are evicted first
 RISK_BATCHES_MAX = 10  # enough to tell unread records from trailing transaction markers
 DEAD_LETTER_SUFFIX = ".dlq"
-ARCHIVE_WAIT_MS_MIN, ARCHIVE_WAIT_MS_MAX = 15_000, 60_000  # a running archive checks `expiring_offset` every 5 seconds
-
-
-class _ArchiveWait(NamedTuple):
-    """Retention waits only once until the archive has reached `end`, so a stopped or slow one cannot fill the disk."""
-
-    since_ms: int
-    end: int
 
 
 class ReaderRetention(Readers):
@@ -54,11 +44,10 @@ class ReaderRetention(Readers):
         with suppress(OSError):
             self._stored = read_report(log.home)
         self.report = self._stored
-        self._waits = WeakKeyDictionary[Partition, _ArchiveWait]()
 
     def needed_from(self, partition: Partition) -> int | None:
-        """The first offset that a declared reader needs, if the topic has the default retention."""
-        if not self._log.topic(topic_of(partition)).has_default_retention:
+        """The first offset that a declared reader needs, unless the time limit is strict."""
+        if partition.settings.is_strict:
             return None
         self._positions.refresh()
         return min(self._positions.needed_in(partition).values(), default=None)
@@ -69,16 +58,6 @@ class ReaderRetention(Readers):
             offsets = {offset for group, offset in self._positions.all_in(partition).items() if stage_of_group(group)}
             return StagePositions(offsets, min(self._positions.archived_in(partition), default=ANY))
         return StagePositions()
-
-    def awaits_archive(self, partition: Partition, end: int, now_ms: int) -> bool:
-        archived = self.stage_positions(partition).archived
-        if archived >= end:
-            return False
-        wait = self._waits.get(partition)
-        if wait is None or archived >= wait.end:
-            wait = self._waits[partition] = _ArchiveWait(now_ms, partition.last_stable_offset)
-        wait_ms = min(max(partition.settings.retention_ms, ARCHIVE_WAIT_MS_MIN), ARCHIVE_WAIT_MS_MAX)
-        return 0 <= now_ms - wait.since_ms < wait_ms
 
     def before_deletion(self, partition: Partition, start: int) -> None:
         """Record the unread records before `start` as lost. Corrupt offsets must not disable a size limit."""
@@ -109,13 +88,13 @@ class ReaderRetention(Readers):
             self.store()
 
     def assess(self, now: Moment) -> None:
-        """Find the declared readers that an explicit retention is about to overtake."""
+        """Find the declared readers that a size limit or a strict time limit is about to overtake."""
         risks = {risk for partition in self._log.open_partitions() for risk in self._risks_in(partition, now)}
         self.report = replace(self.report, risks=sorted(risks))
 
     def _risks_in(self, partition: Partition, now: Moment) -> Iterator[Risk]:
         topic = self._log.topic(topic_of(partition))
-        is_limited = partition.settings.delete and not topic.has_default_retention
+        is_limited = _can_overtake(partition)
         if topic.internal or not (is_limited or partition.log_start):
             return
         for group, offset in self._positions.declared_in(partition).items():
@@ -141,6 +120,12 @@ class ReaderRetention(Readers):
                 self._stored = self.report
 
 
+def _can_overtake(partition: Partition) -> bool:
+    """Whether a limit applies regardless of the readers."""
+    settings = partition.settings
+    return settings.delete and (settings.is_strict or settings.retention_bytes >= 0)
+
+
 def expiring_offset(partition: Partition, now: Moment) -> int:
     """A reader that buffers records should write them if its stored position is lower.
 
@@ -149,11 +134,13 @@ def expiring_offset(partition: Partition, now: Moment) -> int:
     """
     settings, segments = partition.settings, partition.segments
     offset, newer_bytes = partition.log_start, partition.size_bytes
+    if not _can_overtake(partition):
+        return offset
     for base, end in pairwise([*segments.bases, min(segments.active.base_offset + 1, partition.end)]):
         newer_bytes -= segments.size_of(base)
         is_near_size = 0 <= settings.retention_bytes * RISK_FRACTION < newer_bytes
         is_near_time = 0 <= settings.retention_ms * RISK_FRACTION < segment_age_ms(partition, base, now)
-        if not settings.delete or not (is_near_size or is_near_time):
+        if not (is_near_size or (is_near_time and settings.is_strict)):
             break
         offset = max(offset, end)
     return offset
@@ -162,7 +149,7 @@ def expiring_offset(partition: Partition, now: Moment) -> int:
 def _is_near_time_limit(partition: Partition, first: int, now: Moment) -> bool:
     """Whether a record from `first` on is at risk. The first segments may have only markers or aborted records left."""
     keep_ms = partition.settings.retention_ms
-    if keep_ms < 0:
+    if keep_ms < 0 or not partition.settings.is_strict:
         return False
     for base, end in pairwise([*segments_from(partition, first), partition.end]):
         if segment_age_ms(partition, base, now) <= keep_ms * RISK_FRACTION:

@@ -59,22 +59,19 @@ class RecordHandler:
                 if match:
                     response.timestamp_ms, response.offset = match
             if request.with_deletions and isinstance(partition, Partition):
-                self._describe_deletions(name, partition, response)
+                self._describe_deletions(partition, response)
             if response.offset >= 0:
                 response.leader_epoch = partition.leader_epoch
         except Error as error:
             response.error = code_for_reader(error)
         return response
 
-    def _describe_deletions(
-        self, name: str, partition: Partition, response: ListOffsets.Response.Topic.Partition
-    ) -> None:
+    def _describe_deletions(self, partition: Partition, response: ListOffsets.Response.Topic.Partition) -> None:
         response.deleted = [
             response.Deleted(**span._asdict()) for span in partition.deleted.before(partition.log_start)
         ]
-        if not self._log.topic(name).has_default_retention:  # which waits for its readers
-            with suppress(OSError):  # damage is reported elsewhere
-                response.expiring = expiring_offset(partition, timeline_of(self._log.home).now())
+        with suppress(OSError):  # damage is reported elsewhere
+            response.expiring = expiring_offset(partition, timeline_of(self._log.home).now())
 
     @handles(DeleteRecords)
     def delete_records(self, pending: PendingRequest) -> DeleteRecords.Response:

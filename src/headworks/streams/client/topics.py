@@ -15,11 +15,11 @@ from headworks.errors import Conflict, Error, NotFound, Refused, Unavailable
 from headworks.model.specs import TopicSpec
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.client.replicas import copies_for, copies_of
-from headworks.streams.log.topic_settings import settings_of
+from headworks.streams.log.topic_settings import STRICT_RETENTION, settings_of
 from headworks.streams.protocol import error_codes as codes
 from headworks.streams.protocol.fields import NO_ID
 
-EMBEDDED_ONLY = ("durability", "record.schema")
+EMBEDDED_ONLY = ("durability", "record.schema", STRICT_RETENTION)
 COMPACTED_AFTER_MS = 3600 * 1000
 SEGMENT_BYTES_MIN = 1024 * 1024  # of Kafka 4
 CHOSEN = {"segment.ms", "segment.bytes", "max.compaction.lag.ms"}  # derived, so that records expire on time
@@ -40,7 +40,8 @@ def configs_of(spec: TopicSpec, *, embedded: bool) -> dict[str, str]:
     }
     if embedded and spec.has_default_retention:
         del configs["retention.ms"]
-    return {**(configs if embedded else cluster_configs(configs)), **spec.settings}
+    settings = {name: value for name, value in spec.settings.items() if embedded or name not in EMBEDDED_ONLY}
+    return {**(configs if embedded else cluster_configs(configs)), **settings}
 
 
 def cluster_configs(configs: Mapping[str, str]) -> dict[str, str]:
@@ -80,7 +81,7 @@ def declare(
                 except Conflict:  # created concurrently (the next pass alters it), or not visible to us
                     cluster.persist(partial(require_topics, cluster, [spec.name]))
                 continue
-            defaults = dict.fromkeys((*old, "retention.ms"))
+            defaults = dict.fromkeys((*old, "retention.ms", STRICT_RETENTION))
             _within_limits(partial(_change, cluster, spec.name), {**defaults, **configs}, spec.settings)
             if len(existing[spec.name].partitions) != spec.partitions:
                 cluster.add_partitions(spec.name, spec.partitions)

@@ -29,10 +29,6 @@ class Readers:
         """The positions at which deleted records are divided into spans."""
         return StagePositions()
 
-    def awaits_archive(self, partition: Partition, end: int, now_ms: int) -> bool:
-        """Whether the expired records below `end` stay a little longer, because an archive may be buffering them."""
-        return False
-
     def before_deletion(self, partition: Partition, start: int) -> None:
         """Called before the records below `start` are deleted."""
 
@@ -79,8 +75,6 @@ def apply_retention(partition: Partition, now_ms: int, now: Moment | None = None
     removed = apply_size_limit(partition, readers)
     while (oldest := segments.oldest) < partition.safe_base and is_expired(oldest):
         if is_in_grace_period(oldest) or is_needed(segments.bases[1]):
-            break
-        if readers.awaits_archive(partition, segments.bases[1], now_ms):
             break
         _drop_first(partition, readers)
         removed += 1

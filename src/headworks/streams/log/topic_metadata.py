@@ -45,7 +45,7 @@ class Topic(Struct, frozen=True):
 
     @property
     def has_default_retention(self) -> bool:
-        """Whether no limit was set, so that readers' needs and free disk space also govern retention."""
+        """Whether no limit was set, so that consumed records may be deleted early when the disk is low."""
         is_plain = self.settings.delete and not (self.settings.compact or self.internal)
         return is_plain and "retention.ms" not in self.configs and self.settings.retention_bytes < 0
 

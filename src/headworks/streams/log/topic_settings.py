@@ -26,6 +26,7 @@ from headworks.model.records.record_schema import schema_fault
 DAY_MS = 24 * 3600 * 1000
 INT_MAX, LONG_MAX = 2**31 - 1, 2**63 - 1
 SCHEMA_BYTES_MAX = 30_000  # old clients read settings whose length is a signed 16-bit number
+STRICT_RETENTION = "retention.strict"  # specific to Headworks
 SEGMENTS = 8  # segments per retention limit, which sets the precision of retention
 SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX = 64 * 1024, 256 * 1024 * 1024
 SEGMENT_MS_MIN, SEGMENT_MS_MAX = 10_000, 7 * DAY_MS
@@ -39,6 +40,7 @@ class TopicSettings(Struct, frozen=True):
     durability: str = "group"
     retention_ms: int = 7 * DAY_MS
     retention_bytes: int = -1
+    is_strict: bool = False
     segment_bytes: int = SEGMENT_BYTES_MAX
     segment_ms: int = SEGMENT_MS_MAX
     max_message_bytes: int = 1024 * 1024 + 12
@@ -105,6 +107,12 @@ def _time_kind(text: str) -> dict[str, Any]:
     return {"append_time": text == "LogAppendTime"}
 
 
+def _strictness(text: str) -> dict[str, Any]:
+    if text not in {"true", "false"}:
+        raise ValueError("it must be true or false")
+    return {"is_strict": text == "true"}
+
+
 def _ratio(text: str) -> dict[str, Any]:
     if not 0 <= float(text) <= 1:
         raise ValueError("it must be between 0 and 1")
@@ -145,6 +153,13 @@ SETTINGS: dict[str, SettingInfo] = {
             _integer("retention_bytes", -1, LONG_MAX),
             lambda settings: str(settings.retention_bytes),
             "maximum number of bytes retained per partition",
+        ),
+        SettingInfo(
+            STRICT_RETENTION,
+            "boolean",
+            _strictness,
+            lambda settings: str(settings.is_strict).lower(),
+            "whether retention.ms also deletes records that a declared reader has not read",
         ),
         SettingInfo(
             "segment.bytes",

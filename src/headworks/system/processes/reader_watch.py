@@ -185,7 +185,7 @@ class ReaderWatch:
             yield Condition(
                 f"topic-full:{topic}",
                 f"topic {topic} refuses writes: the disk is nearly full of records not yet read by {_names(units)}",
-                fix="repair the reader, free disk space, set `retention: {size: …}`, or run `hw topic forget`",
+                fix="repair the reader, free disk space, set a `retention`, or run `hw topic forget`",
                 command="hw topic lag",
                 halts=True,
             )

@@ -13,7 +13,7 @@ from headworks.home import Layout
 from headworks.streams.broker import group_coordinator
 from headworks.streams.broker.group_coordinator import GroupCoordinator
 from headworks.streams.broker.reader_positions import ReaderPositions
-from headworks.streams.broker.reader_retention import ARCHIVE_WAIT_MS_MAX, ReaderRetention, expiring_offset
+from headworks.streams.broker.reader_retention import ReaderRetention, expiring_offset
 from headworks.streams.broker.server.event_loop import EventLoop
 from headworks.streams.client.consumer import Consumer
 from headworks.streams.declared_readers import REDRIVE_GROUP, DeclaredReaders, DeclaredStage
@@ -38,6 +38,10 @@ READERS = DeclaredReaders(
     nodes=("second",),
     edge_groups=frozenset({"plant.down.to.local.edge-1"}),
 )
+
+
+def strict(days: int) -> dict[str, str]:
+    return {"retention.ms": str(days * DAY_MS), "retention.strict": "true"}
 
 
 class Rig:
@@ -120,8 +124,8 @@ def test_a_stage_or_trigger_without_a_position_needs_every_record(rig: Rig, topi
     assert partition.log_start == 0
 
 
-def test_an_explicit_retention_warns_and_then_counts_the_missed_records(rig: Rig) -> None:
-    partition = rig.topic("raw", {"retention.ms": str(7 * DAY_MS)})
+def test_a_strict_retention_warns_and_then_counts_the_missed_records(rig: Rig) -> None:
+    partition = rig.topic("raw", strict(7))
     partition.end_transaction(1, 0, commit=True, now_ms=rig.now_ms)
     for group, offset in (("main.job", 1), ("custom", 4), ("stranger", 2)):
         rig.commit(group, "raw", offset)
@@ -154,7 +158,7 @@ def test_a_record_from_the_future_does_not_block_retention(rig: Rig) -> None:
 
 
 def test_a_clock_step_deletes_nothing(rig: Rig) -> None:
-    partition = rig.topic("raw", {"retention.ms": str(DAY_MS)})
+    partition = rig.topic("raw", strict(1))
     before = advance(None, Sample("boot", 100.0, time.time()))
     stepped = advance(before, Sample("boot", 1000.0, before.wall + 700 * 86400))
     rig.log.maintain(int(stepped.wall * 1000), stepped)
@@ -173,7 +177,9 @@ def test_a_group_expires_only_if_it_is_undeclared_and_would_repeat_nothing(rig: 
     assert {group for group in groups if not rig.groups.positions_of(group)} == {"abandoned"}
 
 
-@pytest.mark.parametrize("configs", [{}, {"cleanup.policy": "compact", "retention.ms": "1000"}])
+@pytest.mark.parametrize(
+    "configs", [{}, {"retention.ms": "1000"}, {"cleanup.policy": "compact", "retention.ms": "1000"}]
+)
 def test_no_risk_is_reported_if_retention_cannot_overtake_a_reader(rig: Rig, configs: dict[str, str]) -> None:
     partition = rig.topic("raw")
     rig.commit("main.job", "raw", 1)
@@ -185,7 +191,7 @@ def test_no_risk_is_reported_if_retention_cannot_overtake_a_reader(rig: Rig, con
 
 @pytest.mark.parametrize("behind", ["main.job", "custom"])
 def test_a_reader_at_the_end_does_not_hide_the_risk_of_another(rig: Rig, behind: str) -> None:
-    rig.topic("raw", {"retention.ms": str(DAY_MS)})
+    rig.topic("raw", strict(1))
     for group in ("main.job", "custom"):
         rig.commit(group, "raw", 0 if group == behind else 4)
     rig.retention.assess(Moment.at((rig.now_ms + DAY_MS) / 1000))
@@ -194,7 +200,7 @@ def test_a_reader_at_the_end_does_not_hide_the_risk_of_another(rig: Rig, behind:
 
 @pytest.mark.parametrize(("offset", "risks"), [(3, [Risk("main.copy.to.new", "raw", "passed")]), (4, [])])
 def test_a_stage_is_overtaken_only_below_the_first_offset(rig: Rig, offset: int, risks: list[Risk]) -> None:
-    rig.topic("raw", {"retention.ms": str(DAY_MS)})
+    rig.topic("raw", strict(1))
     rig.commit("main.copy.to.new", "raw", offset, f"stage {rig.log.topic('raw').id.hex[:16]}")
     rig.after(2)
     rig.retention.assess(Moment.at((rig.now_ms + 2 * DAY_MS) / 1000))
@@ -213,7 +219,7 @@ def test_only_dead_letters_without_a_time_limit_are_lost_without_a_reader(
 
 
 def test_an_unread_transaction_marker_does_not_hide_the_risk_in_the_next_segment(rig: Rig) -> None:
-    partition = rig.topic("raw", {"retention.ms": str(DAY_MS)})
+    partition = rig.topic("raw", strict(1))
     partition.end_transaction(1, 0, commit=True, now_ms=rig.now_ms)
     partition.roll()
     partition.write([Record(None, b"unread", (), rig.now_ms)], now_ms=rig.now_ms)
@@ -223,7 +229,7 @@ def test_an_unread_transaction_marker_does_not_hide_the_risk_in_the_next_segment
 
 
 def test_a_loss_is_durable_before_its_records_are_deleted(rig: Rig) -> None:
-    partition = rig.topic("raw", {"retention.ms": str(DAY_MS)})
+    partition = rig.topic("raw", strict(1))
     rig.commit("main.job", "raw", 1)
     path = rig.log.home / Layout.BROKER_RETENTION
     with volatile_disk() as disk:
@@ -234,7 +240,7 @@ def test_a_loss_is_durable_before_its_records_are_deleted(rig: Rig) -> None:
 
 @pytest.mark.parametrize(("group", "topic"), [("trigger.main/job", "watched"), ("main.remote", "raw")])
 def test_the_loss_of_a_reader_that_is_declared_for_one_topic_is_reported(rig: Rig, group: str, topic: str) -> None:
-    rig.topic(topic, {"retention.ms": str(DAY_MS)})
+    rig.topic(topic, strict(1))
     rig.commit("hw.readers.second", topic, 0, json.dumps(["main.remote"]))
     rig.commit(group, topic, 1)
     rig.after(2)
@@ -249,7 +255,7 @@ def test_redriven_dead_letters_are_not_reported_as_lost(rig: Rig) -> None:
 
 
 def test_a_loss_is_stored_once_the_disk_accepts_writes_again(rig: Rig) -> None:
-    partition = rig.topic("raw", {"retention.ms": str(DAY_MS)})
+    partition = rig.topic("raw", strict(1))
     rig.commit("main.job", "raw", 1)
     path = rig.log.home / Layout.BROKER_RETENTION
     path.mkdir()  # no file can replace a directory
@@ -272,26 +278,10 @@ def test_the_loss_of_an_undeclared_group_is_reported_at_once_if_it_has_a_member(
         consumer.close()
 
 
-@pytest.mark.parametrize("is_running", [True, False])
-def test_a_shortened_retention_waits_briefly_for_an_archive(rig: Rig, is_running: bool) -> None:
-    partition = rig.topic("kept", {"retention.ms": str(DAY_MS)})
-    rig.commit("main.store.to.files", "kept", 1)
-    later_ms = rig.now_ms + 2 * DAY_MS
-    for waited_ms in (0, ARCHIVE_WAIT_MS_MAX - 1):
-        rig.log.maintain(later_ms + waited_ms)
-        assert partition.log_start == 1
-    if is_running:
-        rig.commit("main.store.to.files", "kept", 4)
-    rig.log.maintain(later_ms + ARCHIVE_WAIT_MS_MAX - is_running)
-    assert partition.log_start == 4
-    partition.write([Record(None, b"x", (), rig.now_ms)], now_ms=rig.now_ms)
-    rig.after(3)
-    assert partition.log_start == (4 if is_running else 5)
-
-
 def test_records_are_expiring_at_half_of_a_limit(rig: Rig) -> None:
-    timed, sized = rig.topic("a", {"retention.ms": str(4 * DAY_MS)}), rig.topic("b", {"retention.bytes": "4000"})
+    timed, sized = rig.topic("a", strict(4)), rig.topic("b", {"retention.bytes": "4000"})
     soon, later = (Moment.at((rig.now_ms + days * DAY_MS) / 1000) for days in (1, 3))
     assert [expiring_offset(timed, soon), expiring_offset(timed, later), expiring_offset(sized, soon)] == [0, 4, 2]
     timed.write([Record(None, b"x", (), rig.now_ms)] * 9, now_ms=rig.now_ms)
     assert expiring_offset(timed, later) == 5
+    assert expiring_offset(rig.topic("c", {"retention.ms": str(DAY_MS)}), later) == 0

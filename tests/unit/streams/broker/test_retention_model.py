@@ -36,6 +36,7 @@ READERS = DeclaredReaders(
 LIMITS = {
     "default": {},
     "time": {"retention.ms": str(2 * DAY_MS)},
+    "strict": {"retention.ms": str(2 * DAY_MS), "retention.strict": "true"},
     "size": {"retention.ms": "-1", "retention.bytes": "600"},
     "both": {"retention.ms": str(WEEK_MS), "retention.bytes": "900"},
 }
@@ -173,5 +174,5 @@ def test_retention_matches_the_model(tmp_path: Path, limits: str, seed: int) -> 
         for _ in range(250):
             scenario.step()
     assert scenario.model.log.start > 0
-    if limits == "default":
+    if limits in ("default", "time"):
         assert not any(scenario.model.lost[group] for group in UNITS)
