@@ -22,7 +22,7 @@ from headworks.core.draft import (
     record_firings,
 )
 from headworks.core.releases.deployed_apps import from_files, with_deployed
-from headworks.core.scheduling import data_triggers, pools
+from headworks.core.scheduling import data_triggers, pools, trigger_queues
 from headworks.core.scheduling.fire_times import Repeating, is_relative_to_last_run
 from headworks.core.scheduling.fire_triggers import skipped
 from headworks.core.supervision import dependencies, renamed_units, rollout
@@ -66,6 +66,7 @@ def use_spec(draft: Draft, spec: PlatformSpec, now: Now) -> None:
     old_spec = draft.spec if draft.spec is not None else PlatformSpec(spec.name, {})
     old, new = old_spec.units, spec.units
     changed = {name for name in old.keys() | new.keys() if old.get(name) != new.get(name)}
+    inherited = trigger_queues.inherited_inputs(draft, old, new)
     draft.spec = spec
     draft.index, draft.rolling = dependencies.index(spec), set(new)
     draft.pools = pools.rebuild_pools(draft)
@@ -100,6 +101,8 @@ def use_spec(draft: Draft, spec: PlatformSpec, now: Now) -> None:
         elif name in old and old[name].triggers != unit.triggers:
             _skip_removed_schedules(draft, old[name], trigger_state, unit.triggers, now)
             trigger_state = rearmed(trigger_state, old[name].triggers, unit.triggers, now)
+        if name in inherited:
+            trigger_state = msgspec.structs.replace(trigger_state, watched=trigger_state.watched | inherited[name])
         if unit.on_apply and name in old and run_digest(old[name]) != run_digest(unit):
             trigger_state = msgspec.structs.replace(trigger_state, platform_start=0)
         if paused is not None and effect_of_pause(unit) and not (name in old and effect_of_pause(old[name])):
@@ -109,15 +112,20 @@ def use_spec(draft: Draft, spec: PlatformSpec, now: Now) -> None:
         if name in old:
             rollout.begin(draft, old_spec, name, now)
     for name in sorted(changed - new.keys()):
-        keep_previous(draft, name, {})
-        if (removed := draft.trigger_states.pop(name, None)) is not None:
-            draft.leases.pop(name, None)
-            if not old[name].leased:  # otherwise another node continues its schedules
-                _skip_removed_schedules(draft, old[name], removed, (), now)
-            draft.writes.add(trigger_state_key(name))
+        _remove_unit(draft, old[name], now)
     _record_claims(draft, old, new)
     draft.touched.update(instance.name for instance in draft.instances.values() if instance.unit in changed)
     draft.touched.update(f"@{name}" for name in changed & new.keys())
+
+
+def _remove_unit(draft: Draft, unit: UnitSpec, now: Now) -> None:
+    name = unit.full_name
+    keep_previous(draft, name, {})
+    if (removed := draft.trigger_states.pop(name, None)) is not None:
+        draft.leases.pop(name, None)
+        if not unit.leased:  # otherwise another node continues its schedules
+            _skip_removed_schedules(draft, unit, removed, (), now)
+        draft.writes.add(trigger_state_key(name))
 
 
 def _record_claims(draft: Draft, old: Units, new: Units) -> None:

@@ -16,6 +16,7 @@ from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.schema.data_triggers import InputTrigger
 from headworks.config.schema.triggers import Trigger
 from headworks.config.schema.units import Service
+from headworks.model.limits import NAME
 from headworks.model.scheduling import triggers
 from headworks.model.scheduling.predicate import parse
 from headworks.model.scheduling.trigger_input import EVENTS_TOPIC
@@ -50,7 +51,18 @@ def build_data_trigger(declared: Declared, settings: Trigger, zone: str, path: P
         if settings.data.absent:
             return (per_key_trigger(declared),)
         declared.refuse((*path, "per_key"), "`per_key` requires `absent`", "add a duration, such as `absent: 5m`")
-    return (settings.data.to_spec(triggers.Data),)
+    start = settings.data.start if "start" in settings.data.model_fields_set else ""
+    formerly = _former_task(declared, settings.data.formerly, (*path, "formerly"))
+    return (settings.data.to_spec(triggers.Data, formerly=formerly, start=start),)
+
+
+def _former_task(declared: Declared, name: str, path: Path) -> str:
+    if not name:
+        return ""
+    full_name = name if "/" in name else f"{declared.app}/{name}"
+    if not all(map(NAME.fullmatch, full_name.split("/", 1))):
+        declared.refuse(path, "invalid task name", "use the task's former name, as `NAME` or `APP/NAME`")
+    return full_name
 
 
 def build_file_trigger(declared: Declared, settings: Trigger, zone: str, path: Path) -> Sequence[triggers.Trigger]:
@@ -104,7 +116,7 @@ def _check_input(declared: Declared, settings: InputTrigger, path: Path) -> None
     """Refuse keys that have no effect together."""
     explicit_keys = settings.model_fields_set
     if settings.absent is not None:
-        for key in sorted(explicit_keys & {"mode", "count", "within"}):
+        for key in sorted(explicit_keys & {"mode", "count", "within", "formerly", "start"}):
             declared.refuse(
                 (*path, key),
                 f"`{key}` cannot be combined with `absent`",

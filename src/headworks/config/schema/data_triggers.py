@@ -3,7 +3,7 @@
 Read next: `config/building/data_triggers.py`, which builds them. User guide: docs/programs/dependencies.md.
 """
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 from pydantic import Field
 
@@ -48,6 +48,16 @@ class DataTrigger(InputTrigger):
     where: Constant = Field(
         default="",
         description='Only records that meet this condition: `value.temperature > 80 and headers.site == "n"`.',
+    )
+    formerly: Constant = Field(
+        default="",
+        description="The task, as `NAME` or `APP/NAME`, that had this trigger before it was renamed or moved. The "
+        "trigger takes over its unprocessed records.",
+    )
+    start: Annotated[Literal["oldest", "newest"], one_of] = Field(
+        default="newest",
+        description="Where a new trigger begins in an existing topic. Set it to replace another task's trigger without "
+        "taking over its records.",
     )
     per_key: Boolean = Field(
         default=False,

@@ -98,6 +98,8 @@ class Data(InputTrigger, frozen=True, tag="data"):
     topic: str
     key: str = ""  # a glob pattern; empty: any record
     where: str = ""
+    formerly: str = ""  # the full name of the task whose queue it continues
+    start: Literal["", "oldest", "newest"] = ""  # of a new trigger; empty: newest, unless that drops a queue
 
     @property
     def source(self) -> str:

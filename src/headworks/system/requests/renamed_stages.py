@@ -1,4 +1,4 @@
-"""Detects stage renames that would duplicate records, because a stage's positions are stored under its name.
+"""Detects renames that would duplicate or skip records, because positions are stored under the name of their unit.
 
 `validate.py`, `validate_release.py` and `hw plan` reject such a change.
 """
@@ -8,10 +8,11 @@ import re
 from collections.abc import Mapping
 
 from headworks.connector_api.registry import TARGETS, connector_by_prefix, parse_address
+from headworks.core.scheduling.trigger_queues import abandoned_queues
 from headworks.errors import Refused
 from headworks.model.specs import UnitSpec
 from headworks.model.stage.specs import SHARED, Address, without_topic_options
-from headworks.names import short
+from headworks.names import short, split_app
 
 Ways = dict[tuple[str, str, str, str], UnitSpec]
 _CREDENTIALS = re.compile(r"(?<=://)(?:\$\{[^}]*\}|[^/?@])*+@")
@@ -26,12 +27,28 @@ REWIRE = "to remove or reorder stages, change their `from` and leave each `to` u
 
 
 def check_renamed(old: Mapping[str, UnitSpec], new: Mapping[str, UnitSpec]) -> None:
-    """Raise Refused if a new stage would copy the source of a removed stage to its target from the beginning."""
+    """Raise Refused if a new stage would copy the source of a removed stage to its target from the beginning.
+
+    Likewise if a new data trigger would skip the queue of a removed one.
+    """
+    _check_triggers(old, new)
     before, now = _routes(old), _routes(new)
     _check_replaced(before, now)
     _check_replaced(_by_destination(before), _by_destination(now), only_same_records=True)
     _check_shortcuts(before, now)
     _check_respelled(before, now)
+
+
+def _check_triggers(old: Mapping[str, UnitSpec], new: Mapping[str, UnitSpec]) -> None:
+    for former, queue in abandoned_queues(old, new):
+        app, name = split_app(former.unit)
+        written = name if app == new[queue.unit].app else former.unit
+        raise Refused(
+            f"cannot replace the data trigger of {short(former.unit)} with that of {short(queue.unit)}: the new "
+            f"trigger would skip the unprocessed records of {queue.trigger.topic}",
+            hint=f"in its `data:`, set `formerly: {written}` to keep them, or `start: newest` to skip them",
+            code="renamed_stage",
+        )
 
 
 def _check_replaced(before: Ways, now: Ways, *, only_same_records: bool = False) -> None:

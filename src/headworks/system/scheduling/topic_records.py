@@ -29,6 +29,7 @@ from headworks.streams.client.dead_letters import recipient
 from headworks.streams.log.record_batch import Record
 from headworks.system.scheduling.streams_engine import StreamsEngine
 from headworks.system.scheduling.topic_source import TopicSource
+from headworks.system.scheduling.trigger_offsets import committed_offsets
 
 ROUND_RECORDS_MAX = 10_000  # per poll, so that no topic starves the others
 PASSED_RECORDS_MAX = 100_000  # most non-matching records that are reread after a restart
@@ -76,6 +77,7 @@ class TopicWatch:
         self.busy = False
         self.ignored: Container[str] = ()  # see `matches`
         self._unit, self._trigger, self._kind = unit, trigger, streams.kind
+        self._streams = streams
         self._source = streams.open(trigger.topic, follow=True)
         self._as_read = AsRead(streams, trigger.topic)
         self._since_ms = 0  # time of the first poll
@@ -142,7 +144,10 @@ class TopicWatch:
         self.news = (HistoryEvent("TopicReplaced", self._unit, now.wall, text),)
 
     def _begin(self, name: str, watched: WatchedInput | None, now: Now) -> DataArrived:
-        """Choose the start offsets: the end of a topic that predates the trigger, and 0 for a later one."""
+        """Choose the start offsets: the end of a topic that predates the trigger, and 0 for a later one.
+
+        A trigger that comes from another task or node resumes from its offsets in the broker.
+        """
         known = watched.places if watched is not None else {}
         before, since = marks(known)
         kinds = before.partition(":")[0], name.partition(":")[0]
@@ -158,8 +163,12 @@ class TopicWatch:
             self._points, self._passed = {}, {}
         fresh = [partition for partition in self._source.partitions() if gone or partition not in known]
         since_ms = int(since.removeprefix(SINCE) or self._since_ms)
-        is_older = watched is None or moved or since
+        is_new = watched is None or bool(since)
+        is_older = moved or (is_new and self._trigger.start != "oldest")
         ends = self._source.ends(fresh, since_ms) if is_older and fresh else dict.fromkeys(fresh, 0)
+        if is_new and not gone:
+            committed = committed_offsets(self._streams, self._unit, self._trigger)
+            ends = {partition: committed.get(partition, end) for partition, end in ends.items()}
         positions = {name: (0, 0), **{partition: (end, end) for partition, end in ends.items()}}
         return DataArrived(self._unit, self._trigger, places=positions, gone=gone or (since,))
 
@@ -195,8 +204,8 @@ class TopicWatch:
     def _first_unscanned(self, partition: str, committed: int) -> int:
         """Skip the records that are known not to match.
 
-        The committed position can move back: a node that receives a task begins at the end of the topic, and adopts the
-        previous node's position once it has the lease.
+        The committed position can move back: a node that receives a task begins at its last committed offset, and
+        adopts the previous node's position once it has the lease.
         """
         passed = self._passed.get(partition, range(0))
         return passed.stop if committed in passed else committed
