@@ -1,14 +1,12 @@
 """Merging and retention of Parquet directories keep every row that has not expired, exactly once."""
 
 import itertools
-import json
 import os
 import random
 import shutil
 import subprocess
 import sys
 import time
-from contextlib import closing
 from pathlib import Path
 
 import duckdb
@@ -23,78 +21,22 @@ from headworks.connectors.parquet.runtime.target import ParquetTarget
 from headworks.errors import Corrupt, Unavailable
 from headworks.foundation.file_locks import locked
 from headworks.foundation.timeline import Sample, advance
-from headworks.history.files import day_files, due_files, external_sort, file_index, merging
+from headworks.history.files import day_files, due_files, external_sort, file_index, merging, recoverable_files
 from headworks.history.files.auxiliary_files import is_archive_scratch
 from headworks.history.files.due_files import expired_files, next_merge
 from headworks.history.files.file_index import FileIndex
 from headworks.history.files.file_names import DAY_MS, day_of
-from headworks.history.files.lineage import lineage_path, read_lineage
 from headworks.history.files.rewrite import Rewrite
-from headworks.history.files.storage import DirectoryStorage
 from headworks.home import Layout
 from headworks.model.stage.positions import Position
-from headworks.streams.log.record_batch import Record
+from support.archive_directory import Archive, ago, archive
 from support.routes import route, target_at
 from support.tidy import ROOT
 from support.waiting import wait_for
 
-TODAY_MS = int(time.time()) // 86_400 * DAY_MS
+__all__ = ["archive"]
 TAG, OTHER_TAG = ".w000000000000-00000000", ".w111111111111-11111111"
 PREPARE_IN_CHILD = Maintenance._prepare
-
-
-def ago(days):
-    return TODAY_MS - round(days * DAY_MS)
-
-
-class Archive:
-    """Rows are numbered from 0, in the column `n`."""
-
-    def __init__(self, path):
-        self.path, self.storage, self.count = path, DirectoryStorage(path, "s"), 0
-
-    def write(self, *times_ms, name="s", keys=(b"b", b"a", None), **fields):
-        records = [
-            Record(keys[n % len(keys)], json.dumps({"n": n} | fields).encode(), (), time_ms)
-            for n, time_ms in enumerate(times_ms, self.count)
-        ]
-        self.count += len(records)
-        with closing(ParquetTarget(str(self.path), name)) as target:
-            target.open("raw", [0])
-            target.write(records, {0: Position(self.count)})
-            target.flush()
-
-    def fill(self, *days_ago, **options):
-        for days in days_ago:
-            self.write(ago(days), **options)
-
-    def maintain(self, options="merge=daily", tag=""):
-        Maintenance(route(target=f"parquet:x?{options}", group=f"main.s{tag}.to.x"), self.storage, 1).run_once()
-
-    def rows(self):
-        return [row for file in self.storage.list_files() for row in pq.read_table(file.location).to_pylist()]
-
-    def numbers(self):
-        return sorted(row["n"] for row in self.rows())
-
-    def names(self):
-        return [(file.name.day, file.name.number) for file in self.storage.list_files()]
-
-    def lineage(self):
-        return read_lineage(lineage_path(self.path, "s"))
-
-
-@pytest.fixture
-def archive(tmp_path, monkeypatch):
-    """Merges run in this process, so that they see patched limits."""
-    (tmp_path / Layout.STORE_FOLDER).mkdir(parents=True)
-    monkeypatch.setenv("HEADWORKS_HOME", str(tmp_path))
-    monkeypatch.setattr(maintenance, "POLL_S", 0.001)
-    monkeypatch.setattr(maintenance, "BLOCKED_S", 0.02)
-    monkeypatch.setattr(
-        Maintenance, "_prepare", lambda _, storage, files, lock: merging.Merge(storage, files).prepare()
-    )
-    return Archive(tmp_path / "archive")
 
 
 @pytest.mark.parametrize("seed", range(4))
@@ -414,6 +356,7 @@ def test_late_rows_stay_behind_a_merged_file_with_other_types(archive):
 
 
 def test_a_stopping_stage_deletes_no_further_file(archive, monkeypatch):
+    monkeypatch.setattr(recoverable_files, "KEEP_S", 0)
     archive.fill(30, 30, 0)
     expiring, delete = route(target="parquet:x?retention=2d", group="main.s.to.x"), archive.storage.delete
     monkeypatch.setattr(archive.storage, "delete", lambda file: (delete(file), expiring.stopping.set()))
@@ -422,7 +365,8 @@ def test_a_stopping_stage_deletes_no_further_file(archive, monkeypatch):
     assert archive.numbers() == [1, 2]
 
 
-def test_files_that_expire_are_not_merged_in_the_same_round(archive):
+def test_files_that_expire_are_not_merged_in_the_same_round(archive, monkeypatch):
+    monkeypatch.setattr(recoverable_files, "KEEP_S", 0)
     archive.fill(30, 5, 0)
     archive.maintain("retention=20d&merge=daily")
     assert archive.names() == [(day_of(ago(5)), 2), ("", 3)]

@@ -39,6 +39,7 @@ from headworks.history.files.file_index import FileIndex
 from headworks.history.files.file_names import DAY_MS, day_of, day_period
 from headworks.history.files.lineage import lineage_path, read_lineage
 from headworks.history.files.parquet_columns import united_schema, with_columns
+from headworks.history.files.recoverable_files import RecoverableFiles
 from headworks.history.files.rewrite import Rewrite
 from headworks.history.files.row_groups import row_groups
 from headworks.history.files.storage import DirectoryStorage, StoredFile
@@ -58,6 +59,8 @@ class Merge:
         self._prefix = storage.prefix + writer
         self._staged = Rewrite(storage.directory, storage.prefix).staged
         self._merged = [file for file in storage.list_files() if file.name.day and file.name.writer == writer]
+        recoverable = [name for name in RecoverableFiles(storage).names() if name.day and name.writer == writer]
+        self._names = [*(file.name for file in self._merged), *recoverable]  # these may return
         self._lineage = read_lineage(lineage_path(storage.directory, self._prefix))
         self._expired_before_ms = expired_before_ms(storage)
 
@@ -115,7 +118,7 @@ class Merge:
         return self._lineage.merged.get(file.name.text, last_ms) < last_ms
 
     def _continue_lineage(self, rewritten: Sequence[StoredFile]) -> None:
-        self._lineage.note_missing({file.name.text for file in self._merged})
+        self._lineage.note_missing({name.text for name in self._names})
         for file in rewritten:
             self._lineage.merged.pop(file.name.text, None)
         for file in self._originals:
@@ -130,7 +133,7 @@ class Merge:
     def _write_day(self, day: int, tables: Iterable[pa.Table]) -> int:
         """Returns the number of rows that can be read back."""
         date = day_of(day * DAY_MS)
-        used = max((file.name.number for file in self._merged if file.name.day == date), default=0)
+        used = max((name.number for name in self._names if name.day == date), default=0)
         first = max(used + 1, self._originals[0].name.number)  # nor the name of a file that was moved away
         stem = self._staged / f"{self._prefix}+{date}"
         paths = write_day(stem, first, tables, self._origin, stores_decimals=self._storage.stores_decimals)

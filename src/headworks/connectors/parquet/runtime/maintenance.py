@@ -2,7 +2,8 @@
 
 Only files of this writer are touched, including those from before a restore. Its newest file always stays, because it
 holds the position and the columns. Sorting runs in a process of low priority, which returns its memory afterwards.
-Files are never deleted during a backup, which would miss both the old and the new ones.
+Files are never deleted during a backup, which would miss both the old and the new ones. After a change of
+`retention`, the files of a directory stay recoverable for a day (`history/files/recoverable_files.py`).
 
 A stage that has not imported pyarrow runs each round in a child process; see `history/files/arrow_calls.py`.
 """
@@ -22,9 +23,11 @@ import msgspec
 
 from headworks.connectors.parquet.declaration import stores_decimals
 from headworks.errors import Corrupt, Error, Unavailable
+from headworks.foundation.disk_space import disk_space
 from headworks.foundation.durations import backoff_s, duration
 from headworks.history.files.arrow_calls import exit_with_parent, has_arrow
 from headworks.history.files.journal import expired_undo_files, read_journal
+from headworks.history.files.recoverable_files import RecoverableFiles
 from headworks.history.files.rewrite import Rewrite
 from headworks.history.files.storage import DirectoryStorage, Storage, StoredFile
 from headworks.history.files.writers import same_writers, writer_of
@@ -71,15 +74,21 @@ class Maintenance:
         self._merges = "merge" in options
         self._interval_s = min(max(FILES_PER_INTERVAL * every_s, INTERVAL_S_MIN), INTERVAL_S_MAX)
         self._home = os.environ.get("HEADWORKS_HOME", "")
+        self._recoverable = RecoverableFiles(storage) if isinstance(storage, DirectoryStorage) else None
         self._is_started, self._blocked_s = False, 0.0
         self._state_failures = 0
         self.warning = ""
 
     def start(self) -> None:
         """Run until the stage stops, also while it cannot write: retention may free the disk. Idempotent."""
-        if not self._is_started and (self._keep_s or self._merges):
-            self._is_started = True
+        if self._is_started:
+            return
+        self._is_started = True
+        if self._keep_s or self._merges or self._has_recoverable_files():
             threading.Thread(target=self._run, name="archive maintenance", daemon=True).start()
+
+    def _has_recoverable_files(self) -> bool:
+        return self._recoverable is not None and self._recoverable.exist
 
     def _run(self) -> None:
         failures = 0
@@ -96,9 +105,17 @@ class Maintenance:
                     failures += 1
                     self.warning = f"cannot merge or expire the files of {self._route.target.shown}: {error}"
                     log.warning("%s", self.warning, exc_info=not isinstance(error, Error | OSError))
-            self._route.stopping.wait(
-                backoff_s(max(1, failures), self._interval_s, RETRY_INTERVALS_MAX * self._interval_s)
-            )
+            self._rest(backoff_s(max(1, failures), self._interval_s, RETRY_INTERVALS_MAX * self._interval_s))
+
+    def _rest(self, wait_s: float) -> None:
+        """Wait for the next round, which comes early if it can free a low disk."""
+        while wait_s > INTERVAL_S_MIN and self._has_recoverable_files():
+            assert isinstance(self._storage, DirectoryStorage)
+            wait_s -= INTERVAL_S_MIN
+            with suppress(OSError):
+                if self._route.stopping.wait(INTERVAL_S_MIN) or disk_space(self._storage.directory).is_low:
+                    return
+        self._route.stopping.wait(wait_s)
 
     def _summarise(self) -> None:
         """Trends are right without summaries, so a failure is only logged."""
@@ -136,15 +153,30 @@ class Maintenance:
         while True:
             with rewrite.exclusive() as lock:
                 rewrite.complete()
+                self._restore_or_free(rewrite)
                 remaining = self._expire(index, rewrite.unobserved())
                 self._expire_undo_files(storage, rewrite)
-                if not self._merges or not (originals := next_merge(remaining, index, time.time())):
+                if not self._may_merge() or not (originals := next_merge(remaining, index, time.time())):
                     return
                 rewrite.staged.mkdir()
                 superseded = self._prepare(storage, originals, lock)
                 rewrite.commit(superseded)
             log.info("merged %s files of %s", len(superseded), self._route.target.shown)
             self._pause(POLL_S)
+
+    def _restore_or_free(self, rewrite: Rewrite) -> None:
+        assert self._recoverable is not None
+        if self._recoverable.are_needed_by(self._keep_s):
+            with rewrite.unobserved():
+                count = self._recoverable.restore()
+            log.info("restored %s expired files of %s", count, self._route.target.shown)
+        elif self._recoverable.exist and self._recoverable.are_due(trusted_now()):
+            self._recoverable.discard()
+
+    def _may_merge(self) -> bool:
+        """Original files must be merged in order, so merging waits while earlier ones can return."""
+        assert self._recoverable is not None
+        return self._merges and not any(name.is_original for name in self._recoverable.names())
 
     def _expire(self, index: FileIndex, unobserved: AbstractContextManager[None]) -> list[StoredFile]:
         """Returns the writer's remaining files. A damaged one is reported after the others have been deleted."""
@@ -169,7 +201,7 @@ class Maintenance:
         return sorted(summaries.keys() - expired)
 
     def _expire_undo_files(self, storage: DirectoryStorage, rewrite: Rewrite) -> None:
-        if not self._keep_s:
+        if not self._keep_s or self._has_recoverable_files():
             return
         before_ms = round(max(0, trusted_now().cutoff(self._keep_s)) * 1000)
         if expired := expired_undo_files(storage, before_ms):
@@ -181,12 +213,17 @@ class Maintenance:
         """The mark is written first, unless the storage is too full. Rows of a wrong clock cannot move it far."""
         before_ms = max((summary.newest_ms + 1 for summary in expired.values() if summary.rows), default=TIME_MIN)
         before_ms = min(before_ms, round((time.time() - self._keep_s) * 1000))
+        recoverable = self._recoverable
+        keeps = recoverable is not None and recoverable.begin(self._keep_s, trusted_now())
         self._keep_last_states(expired, before_ms)
         with suppress(OSError, Unavailable):
             mark_expired(self._storage, before_ms)
         for file in expired:
             self._pause(0)
-            self._storage.delete(file)
+            if recoverable and keeps and not file.name.partition:
+                recoverable.keep(file)
+            else:
+                self._storage.delete(file)
         mark_expired(self._storage, before_ms)
 
     def _keep_last_states(self, expired: Iterable[StoredFile], before_ms: int) -> None:
