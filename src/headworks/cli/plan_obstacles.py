@@ -7,14 +7,16 @@ from headworks.cli.context import CliContext
 from headworks.client import CHANGE_S, Client
 from headworks.client.grant import as_platform
 from headworks.errors import Error, from_dict
+lazy from headworks.model.changes import SettingChange
 lazy from headworks.model.specs import PlatformSpec
 
 
-def platform_obstacle(client: Client, spec: PlatformSpec) -> Error | None:
-    """Ask the system process whether it would accept a configuration."""
+def check_config(client: Client, spec: PlatformSpec) -> tuple[Error | None, list[SettingChange]]:
+    """Ask the system process whether it would accept a configuration, and which settings delete stored data."""
     with as_platform():  # a planner may not apply configurations
         response = client.call("POST", "/v1/config/check", msgspec.to_builtins(spec), timeout_s=CHANGE_S)
-    return from_dict(response["obstacle"]) if response["obstacle"] else None
+    obstacle = from_dict(response["obstacle"]) if response["obstacle"] else None
+    return obstacle, msgspec.convert(response.get("deletions", []), list[SettingChange])
 
 
 def reason_of(obstacle: Error) -> str:

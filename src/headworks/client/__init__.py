@@ -351,13 +351,15 @@ class Client:
             )
         )
 
-    def apply(self, spec: Any, *, by: str = "", **expect: str | None) -> Config:
+    def apply(self, spec: Any, *, by: str = "", allow_deletion: bool = False, **expect: str | None) -> Config:
         """Atomically apply a configuration, given as a `PlatformSpec` in built-in types.
 
         Raises Conflict if `expect` is given and differs from the applied digest; None expects no configuration.
+        Raises Refused if the change deletes stored data, unless `allow_deletion` is set.
         """
         body = {**new_config(spec, by), **expect}
-        return self.fetch(Config, "PUT", "/v1/config", body, timeout_s=CHANGE_S + UNIT_S * len(spec.get("units", ())))
+        path = "/v1/config?allow_deletion=1" if allow_deletion else "/v1/config"
+        return self.fetch(Config, "PUT", path, body, timeout_s=CHANGE_S + UNIT_S * len(spec.get("units", ())))
 
 
 def new_config(spec: Any, by: str) -> Answer:

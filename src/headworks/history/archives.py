@@ -12,12 +12,14 @@ from headworks.errors import NotFound, Refused
 from headworks.extras import is_installed
 from headworks.foundation.durations import duration
 from headworks.foundation.installer import install_command
+from headworks.foundation.timeline import Moment
 from headworks.history.archive_groups import archive_of
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stage.specs import Address, group_of, stage_in
 from headworks.names import short, split_app
 from headworks.streams.client.interface import KafkaClient
-lazy from headworks.history.files.file_index import TIME_MIN
+lazy from headworks.history.files.due_files import expired_files
+lazy from headworks.history.files.file_index import TIME_MIN, FileIndex, Summary
 lazy from headworks.history.files.journal import read_journal
 lazy from headworks.history.files.origin import stage_origin
 lazy from headworks.history.files.original_files import Head, file_prefix
@@ -90,6 +92,16 @@ class ParquetArchive:
             snapshot = ArchiveSnapshot(storage, period, self._origin, kept_from_ms)
             snapshot.list_committed(cluster, topic, head_of)
             yield snapshot
+
+    def expiring(self, now: Moment) -> list[Summary]:
+        """The files with rows that are beyond the target's `retention`."""
+        storage, _ = self._open()
+        with storage.reading():
+            index = FileIndex(storage)
+            summaries = {file: index.summary(file) for file in storage.list_files()}
+        own = {file: summary for file, summary in summaries.items() if summary.is_stage_output}
+        expired = expired_files(own, now, duration(self._target.options["retention"]))
+        return [own[file] for file in expired if own[file].rows]
 
     def _open(self) -> tuple[Storage, Callable[[str], Head]]:
         """The storage, and a function that reads the latest commit of a writer."""

@@ -1,13 +1,18 @@
 """Changes that people make: the settings of a plan, and the entries of the change history."""
 
+from collections.abc import Iterable, Sequence
 from typing import Literal
 
 from msgspec import Struct
+from msgspec.structs import replace
+
+from headworks.errors import Refused
 
 Risk = Literal["data", "protection"]
 # accepted: carried out in the background. started: `hw` does not see the result. interrupted: the result is unknown.
 Outcome = Literal["done", "accepted", "started", "refused", "failed", "interrupted"]
 SUCCESSES = ("done", "accepted", "started")
+DELETES_DATA = "deletes_data"  # the error code of a change that needs confirmation
 
 
 class SettingChange(Struct, frozen=True):
@@ -41,11 +46,28 @@ class SettingChange(Struct, frozen=True):
         """Whether this is the result of `missing_plan`."""
         return self.key == "plan"
 
+    def deleting(self, amount: str) -> SettingChange:
+        """Add the amount of stored data that the change deletes to its warning."""
+        return replace(self, warning=f"{self.warning}: {amount}")
+
     def __str__(self) -> str:
         if self.is_missing_plan:
             return f"plan: {self.new}"
         suffix = " (changed)" if self.old == self.new else ""
         return f"{self.key}: {self.old or '(none)'} → {self.new or '(none)'}{suffix}"
+
+
+def with_amounts(settings: Iterable[SettingChange], deletions: Iterable[SettingChange]) -> list[SettingChange]:
+    """Replace the settings that delete stored data with their measured versions."""
+    measured = {setting.key: setting for setting in deletions}
+    return [measured.get(setting.key, setting) for setting in settings]
+
+
+def unconfirmed(deletions: Sequence[SettingChange], remedy: str = "confirm with --yes") -> Refused:
+    """The error for a change that deletes stored data without confirmation."""
+    lines = [f"{setting} ({setting.warning})" for setting in deletions]
+    message = "\n  ".join(["cannot make this change without confirmation: it deletes stored data", *lines])
+    return Refused(message, hint=f"nothing was changed; {remedy}", code=DELETES_DATA, deletions=lines)
 
 
 class GitRevision(Struct, frozen=True):

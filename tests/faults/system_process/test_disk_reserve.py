@@ -90,7 +90,7 @@ def test_the_platform_recovers_while_another_program_keeps_the_disk_full(here: S
         assert size_of(here.home / "data/emptied-0") == 0
         assert size_of(buffer) > 1_000_000
         here.write(CONFIGURATION % "buffer: {retention: 1s}")
-        here.hw("apply").good()
+        here.hw("apply", "--yes").good()
         wait_for(lambda: size_of(buffer) == 0, "the shorter retention")
         here.hw("topic", "rm", "extra", "--yes").good()
         assert not (here.home / "data/extra-0").exists()

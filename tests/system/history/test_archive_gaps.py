@@ -41,10 +41,12 @@ def test_an_import_is_archived_before_it_expires_and_a_later_gap_survives_a_rest
     with site() as here:
         here.up(PLATFORM % ("400d", 1))
         send(here, 1, 2, expected=3)
-        here.up(PLATFORM % ("1s", 1))
+        here.write(PLATFORM % ("{time: 1s, strict: true}", 1))
+        here.hw("apply", "--yes").good()
         with connect(str(read(here.home))) as client:
             wait_for(lambda: any(client.offsets([("readings", 0)], START).values()), "the expiry")
-        assert list(here.folder.glob("archive/*.parquet")) and history(here) == (2, [])
+        wait_for(lambda: list(here.folder.glob("archive/*.parquet")), "the buffered records")
+        assert history(here) == (2, [])
 
         here.up(PLATFORM % ("400d", 1))
         here.hw("stop", "archive").good()

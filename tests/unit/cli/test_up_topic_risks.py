@@ -5,10 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from headworks.cli.commands.up import warn_of_topic_risks
+from headworks.cli.commands.up import review_while_stopped
 from headworks.cli.context import CliContext
 from headworks.config import load
 from headworks.home import Layout
+from headworks.operations.consent import Consent
 from headworks.streams.client.topics import configs_of
 
 UNCHANGED = ("", "retention: 7d", "retention: 1h", "retention: forever", "compact: true", "retention: {size: 1GB}")
@@ -32,5 +33,5 @@ def test_only_a_shorter_retention_is_marked(
     metadata.write_text(json.dumps({"configs": configs_of(spec.topics["former"], embedded=True)}))
     cli = CliContext()
     cli.home_given = str(tmp_path)
-    warn_of_topic_risks(cli, spec)
+    review_while_stopped(cli, spec, Consent())
     assert ("AT RISK" in capsys.readouterr().err) == is_marked

@@ -9,7 +9,6 @@ The app `headworks` is the platform itself; see `operations/self_update/`.
 import shlex
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from functools import partial
 from pathlib import Path
 from typing import Any, cast
 
@@ -19,6 +18,7 @@ import headworks
 from headworks.cli.commands.app_variables import set_variables
 from headworks.cli.commands.rebuild import rebuild, with_rebuild
 from headworks.cli.commands.self_update import self_update, show_update
+from headworks.cli.confirmation import consent_of, yes_option
 from headworks.cli.context import CliContext
 from headworks.cli.declaration import declare
 from headworks.cli.options import Seconds, allow_move, output_options, timeout, upgrade_options
@@ -271,6 +271,7 @@ app.add_command(set_variables)
 @click.option("--cancel", "control", flag_value="cancel", help="Cancel the rolling update and roll back.")
 @click.option("--wait", "only_wait", is_flag=True, help="Only wait for the latest deployment and report its result.")
 @allow_move
+@yes_option
 # The node script of 0.6.0 passes this option to the nodes that it updates, whichever version they run.
 @click.option("--healthy-for", "healthy_for_s", type=Seconds(min=0), default=HEALTHY_FOR_S, hidden=True)
 @upgrade_options
@@ -286,7 +287,7 @@ def upgrade(cli: CliContext, /, app: str | None, release: str | None, control: s
 
     Without APP, or with a version or path in its place, this command is equivalent to `hw self-update`.
     """
-    only_wait = options.pop("only_wait")
+    only_wait, yes = options.pop("only_wait"), options.pop("yes")
     body = {"release": release, "allow_move": options.pop("allow_move")}
     if app is None or _is_platform(app):
         if control is not None or only_wait:
@@ -306,7 +307,7 @@ def upgrade(cli: CliContext, /, app: str | None, release: str | None, control: s
         response = cli.client().fetch(Upgrade, "POST", target(app, "upgrade"), {"control": control})
         cli.show(response, lambda data, _: [f"the deployment of {app} {data['to']} is paused"])
         return
-    _change(cli, app, "upgrade", {"control": control} if control else body, options)
+    _change(cli, app, "upgrade", {"control": control} if control else body, options, yes=yes)
 
 
 def _wait(cli: CliContext, app: str, release: str | None, timeout_s: float | None) -> None:
@@ -349,6 +350,7 @@ def _outcome_line(app: str, release: ReleaseShape, untested: list[str]) -> str:
 @app_name(required=False)
 @click.argument("release", required=False)
 @allow_move
+@yes_option
 @upgrade_options
 @click.pass_obj
 def rollback(cli: CliContext, /, app: str | None, release: str | None, **options: Any) -> None:
@@ -363,20 +365,26 @@ def rollback(cli: CliContext, /, app: str | None, release: str | None, **options
     `hw rollback headworks` rolls back Headworks itself after `hw self-update`.
     """
     body = {"release": release, "allow_move": options.pop("allow_move")}
+    yes = options.pop("yes")
     if app == OF_PLATFORM:
         show_update(cli, roll_back(cli.message, cli.home, release, UpdateOptions(**options)))
         return
-    _change(cli, app or "main", "rollback", body, options)
+    _change(cli, app or "main", "rollback", body, options, yes=yes)
     if app in (None, "main"):
         cli.message("a rollback does not undo edits to scripts and other files; revert them yourself", "yellow")
 
 
-def _change(cli: CliContext, app: str, verb: str, body: Answer, options: Answer) -> None:
+def _change(cli: CliContext, app: str, verb: str, body: Answer, options: Answer, *, yes: bool) -> None:
     """Start an upgrade or rollback, print its plan and wait for it to finish."""
     client = cli.client()
     payload = {**body, **({"plan": True} if options["only_plan"] else {})}
-    request = partial(client.fetch, Upgrade, "POST", target(app, verb), payload, timeout_s=CHANGE_S)
-    deployment = request() if options["only_plan"] else with_rebuild(cli, app, request)
+
+    def request(allow_deletion: bool) -> Upgrade:
+        confirmation = {"allow_deletion": True} if allow_deletion else {}
+        return client.fetch(Upgrade, "POST", target(app, verb), payload | confirmation, timeout_s=CHANGE_S)
+
+    consent = consent_of(cli, yes=yes)
+    deployment = request(False) if options["only_plan"] else with_rebuild(cli, app, lambda: consent.send(request))
     if options["only_plan"]:
         cli.show(deployment, plan_lines, lambda data: [data["to"]])
         return

@@ -16,10 +16,11 @@ import click
 lazy import msgspec
 
 from headworks.cli.config_files import file_fields, files_installed, load_files, next_step, with_file_lines
+from headworks.cli.confirmation import consent_of, yes_option
 from headworks.cli.context import CliContext, print_lines, terminal_width
 from headworks.cli.declaration import declare
 from headworks.cli.options import move_option, output_options, overwrite_option, timeout
-from headworks.cli.plan_obstacles import conclude, obstacle_line, platform_obstacle
+from headworks.cli.plan_obstacles import check_config, conclude, obstacle_line
 from headworks.cli.plan_output import plan_lines, plan_response
 from headworks.cli.readiness import wait_until_ready
 from headworks.cli.replicated_services import (
@@ -50,6 +51,7 @@ lazy from headworks.config import Loaded, Plan, load, settings
 lazy from headworks.config import explain as explained
 lazy from headworks.config import plan as compare
 lazy from headworks.config.differences.adopted_topics import ActualTopics, newly_declared, with_adoption_risks
+lazy from headworks.config.differences.risks import store_at_risk
 lazy from headworks.config.inline_secrets import mask_settings, mask_value
 lazy from headworks.config.known_secrets import redactor_for_plan
 lazy from headworks.config.outbound import pending_outbound
@@ -59,6 +61,7 @@ lazy from headworks.config.schema.describe import fields_below
 lazy from headworks.config.yaml_writing import yaml_lines
 lazy from headworks.host.data_directories import abandoned_data
 lazy from headworks.host.releases.apps_directory import use_apps_directory
+lazy from headworks.model.changes import SettingChange, unconfirmed, with_amounts
 lazy from headworks.model.specs import PlatformSpec
 lazy from headworks.operations.older_platform import check_supported
 lazy from headworks.operations.services.namespaces import empty_databases
@@ -167,6 +170,10 @@ def plan(cli: CliContext, path: str | None, more: tuple[str, ...], detailed_exit
     loaded = read(cli, path, more, applying=True)
     planned, downloads = _compute_plan(cli, loaded), planned_downloads(cli.home, loaded)
     replicas = planned_replicas(cli, loaded)
+    obstacle, deletions = cli.working_copy.obstacle if cli.working_copy else None, list[SettingChange]()
+    if not obstacle and planned.changed and not replicas and not _is_new(cli):  # replicas change the state first
+        obstacle, deletions = check_config(cli.client(), loaded.spec)
+    planned = _with_amounts(planned, deletions)
     has_changes = planned.changed or downloads or replicas or file_fields(cli)
     response = plan_response(planned, replicas) | ({"downloads": downloads} if downloads else {}) | file_fields(cli)
     if cli.working_copy:
@@ -178,10 +185,8 @@ def plan(cli: CliContext, path: str | None, more: tuple[str, ...], detailed_exit
         else f"hw apply {arguments} --plan {planned.token}".replace("  ", " ")
     )
     step += " --move" if cli.move else ""
+    step += " --yes" if deletions else ""
     footer = [*download_lines(downloads), "", next_step(cli, step)] if has_changes else []
-    obstacle = cli.working_copy.obstacle if cli.working_copy else None
-    if not obstacle and planned.changed and not replicas and not _is_new(cli):  # replicas change the state first
-        obstacle = platform_obstacle(cli.client(), loaded.spec)
     response["obstacle"] = obstacle.to_dict() if obstacle else None
     if obstacle:
         footer = [*download_lines(downloads), "", obstacle_line(obstacle)]
@@ -213,13 +218,15 @@ def plan(cli: CliContext, path: str | None, more: tuple[str, ...], detailed_exit
     help="Apply only if the plan still matches this token from `hw plan`; otherwise exit with status 7.",
 )
 @click.option("--wait", is_flag=True, help="Wait until all services are ready and all on-start tasks have finished.")
+@yes_option
 @timeout
 @output_options
 @click.pass_obj
 def apply(cli: CliContext, /, path: str | None, more: tuple[str, ...], token: str | None, **options: Any) -> None:
     """Apply a configuration or a saved plan.
 
-    The configuration is applied atomically. The platform must be running; start it with `hw up`.
+    The configuration is applied atomically. The platform must be running; start it with `hw up`. A change that
+    deletes stored data needs confirmation.
 
     With --wait, exits with status 1 if a unit fails, and 124 on timeout. The configuration stays applied; undo it with
     `hw rollback`.
@@ -235,14 +242,20 @@ def apply(cli: CliContext, /, path: str | None, more: tuple[str, ...], token: st
             f"cannot apply the plan {token}: it is out of date",
             hint="nothing was changed; run `hw plan` again",
         )
+    consent = consent_of(cli, yes=options["yes"])
+    deletions = check_config(client, loaded.spec)[1] if any(map(store_at_risk, planned.settings)) else []
+    if deletions:
+        consent.require(unconfirmed(deletions))
     prepare_home(cli, loaded)
     replicas = submit_replicas(cli, loaded)
     if await_conversions(cli, loaded, replicas):
         planned = _compute_plan(cli, loaded)
+    planned = _with_amounts(planned, deletions)
     with files_installed(cli, loaded) as installed:
         if planned.changed or installed.spec.digest != loaded.spec.digest:
             move_apps(cli, installed, runs=True)
-            print_note(cli, client.apply(msgspec.to_builtins(installed.spec), expect=planned.old_digest or None))
+            spec, expected = msgspec.to_builtins(installed.spec), planned.old_digest or None
+            print_note(cli, consent.send(lambda allowed: client.apply(spec, allow_deletion=allowed, expect=expected)))
         note_files(client.home, installed)
     await_replicas(cli, list(loaded.provisioning.replicated))
     cli.show(
@@ -253,6 +266,10 @@ def apply(cli: CliContext, /, path: str | None, more: tuple[str, ...], token: st
     warn_of_outdated(cli.message, client, planned.restarted)
     if options["wait"]:
         wait_until_ready(cli, client, options["timeout_s"])
+
+
+def _with_amounts(planned: Plan, deletions: list[SettingChange]) -> Plan:
+    return msgspec.structs.replace(planned, settings=tuple(with_amounts(planned.settings, deletions)))
 
 
 def prepare_home(cli: CliContext, loaded: Loaded) -> None:

@@ -15,6 +15,7 @@ lazy from dataclasses import replace
 
 import click
 
+from headworks.cli.confirmation import consent_of, yes_option
 from headworks.cli.context import CliContext
 from headworks.cli.declaration import declare
 from headworks.cli.options import allow_move, output_options, overwrite_option, timeout
@@ -57,6 +58,7 @@ def new_app(_context: click.Context, _parameter: click.Parameter, name: str | No
 @click.option("--unset", multiple=True, metavar="NAME", help="Remove a variable that was set. Repeatable.")
 @click.option("--plan", "only_plan", is_flag=True, help="Show the settings that would change, without deploying.")
 @allow_move
+@yes_option
 @overwrite_option
 @timeout
 @output_options
@@ -86,7 +88,12 @@ def deploy(cli: CliContext, /, source: str, *, label: str | None, timeout_s: flo
         return
     app_source = replace(app_source, origin=app_source.origin + options.get("revision", ""))
     response = deployment.deploy(
-        Listener(cli.message), cli.client(), app_source, allow_move=options["allow_move"], newest=options.get("newest")
+        Listener(cli.message),
+        cli.client(),
+        app_source,
+        allow_move=options["allow_move"],
+        newest=options.get("newest"),
+        consent=consent_of(cli, yes=options["yes"]),
     )
     show_result(cli, response)
 
@@ -102,7 +109,10 @@ def deploy_candidate(cli: CliContext, archive: Path, timeout_s: float | None) ->
     """Deploy an archive from the apps directory, then move it into the directory of its app."""
     deadline = None if timeout_s is None else time.monotonic() + timeout_s
     response = deployment.deploy(
-        Listener(cli.message), cli.client(), replace(deployment.archive_source(archive), deadline=deadline)
+        Listener(cli.message),
+        cli.client(),
+        replace(deployment.archive_source(archive), deadline=deadline),
+        consent=consent_of(cli, yes=False),
     )
     destination = AppFolder(cli.home.absolute(), response["app"]).deploy / archive.name
     for suffix in (CHECKSUM, SIGNATURE):

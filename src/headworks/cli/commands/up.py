@@ -33,6 +33,7 @@ from headworks.cli.commands.configuration import (
     with_existing_topics,
 )
 from headworks.cli.config_files import files_installed, load_files, with_file_lines
+from headworks.cli.confirmation import consent_of, yes_option
 from headworks.cli.context import CliContext
 from headworks.cli.declaration import declare
 from headworks.cli.options import move_option, output_options, overwrite_option, timeout
@@ -43,7 +44,6 @@ from headworks.client import Client, find_home
 from headworks.client.change_origin import note_revision
 from headworks.client.changes import record_change
 from headworks.client.responses import Platform, Units
-from headworks.config.reading.applied_from import applied_from
 from headworks.config.reading.locate import file_of
 from headworks.errors import Error, NotFound, Refused
 from headworks.foundation.sizes import pluralize
@@ -67,12 +67,17 @@ lazy from headworks.cli.init_process import continue_in_child
 lazy from headworks.config import Loaded, Plan, plan
 lazy from headworks.config.differences.adopted_topics import with_adoption_risks
 lazy from headworks.config.differences.divisions import DIVISION_CHANGES
+lazy from headworks.config.differences.risks import store_at_risk
 lazy from headworks.config.known_secrets import redactor_for_plan
+lazy from headworks.core.config_history import rolled_back
 lazy from headworks.core.releases.deployed_apps import from_files
+lazy from headworks.model.changes import SettingChange, unconfirmed, with_amounts
 lazy from headworks.model.home_format import FORMAT
 lazy from headworks.model.specs import PlatformSpec
 lazy from headworks.nodes import topic_location
 lazy from headworks.operations.backup.writing import stored_state
+lazy from headworks.operations.consent import Consent
+lazy from headworks.operations.deletions import measure_deletions
 lazy from headworks.operations.older_platform import check_supported
 lazy from headworks.operations.self_update.upgrade import home_format
 lazy from headworks.operations.self_update.upgrade_notes import own_notes
@@ -102,6 +107,7 @@ CLUSTER_TIMEOUT_S = 3.0  # how long `hw up -d` waits to learn whether a Kafka cl
     help="Follow all output until this unit exits, then stop the platform and exit with the unit's status. Repeatable.",
 )
 @click.option("--exit-with-any", is_flag=True, help="Like --exit-with, for the first service that exits.")
+@yes_option
 @timeout
 @output_options
 @click.pass_obj
@@ -109,7 +115,8 @@ def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool
     """Start the platform, or apply configuration changes.
 
     PATH is a platform.yaml or a directory that contains one. Without PATH or -f, the last applied configuration is
-    used. If the platform is already running, only changes are applied.
+    used. If the platform is already running, only changes are applied. A change that deletes stored data needs
+    confirmation.
 
     Services that were running before are started again. Services stopped manually stay stopped; start them with `hw
     start --all`.
@@ -141,9 +148,10 @@ def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool
     was_running = early is None and find_home.is_running(client.home)
     if (is_tied or is_foreground) and was_running:
         raise _already_running(client.home, is_tied=is_tied)
+    start_options = _Start(was_running, options["again"], consent_of(cli, yes=options["yes"]))
     if is_foreground:
         with output_on_failure(cli, started_at), stopped_on_failure(cli):
-            _start(cli, client, loaded, early, _Start(was_running, options["again"]))
+            _start(cli, client, loaded, early, start_options)
         with stopped_on_failure(cli):
             run_in_foreground(cli, client, started_at)
         return
@@ -151,11 +159,11 @@ def up(cli: CliContext, /, path: str | None, more: tuple[str, ...], detach: bool
         with rollback_on_failure(client.home, early):
             check_names(options["exit_with"], loaded.spec if loaded else None, Path(client.home))
         with stopped_on_failure(cli):
-            _start(cli, client, loaded, early, _Start(was_running, options["again"]))
+            _start(cli, client, loaded, early, start_options)
             run_until_end(
                 cli, client, ExitWith(options["exit_with"], options["exit_with_any"], started_at, options["timeout_s"])
             )
-    _start(cli, client, loaded, early, _Start(was_running, options["again"]))
+    _start(cli, client, loaded, early, start_options)
     _after_apply(cli, client, options["timeout_s"], _offer_console(cli, client, loaded), wait=wait, detach=detach)
 
 
@@ -184,6 +192,7 @@ class _Start(NamedTuple):
 
     has_run: bool
     again: bool
+    consent: Consent
 
 
 def _start(cli: CliContext, client: Client, loaded: Loaded | None, early: EarlyBoot | None, options: _Start) -> None:
@@ -196,10 +205,9 @@ def _start(cli: CliContext, client: Client, loaded: Loaded | None, early: EarlyB
             move_apps(cli, loaded, runs=options.has_run or early is not None)
             with files_installed(cli, loaded) as installed:
                 if not options.has_run and early is None:
-                    warn_of_topic_risks(cli, installed.spec)
-                    _warn_of_results(cli, installed.spec)
+                    review_while_stopped(cli, installed.spec, options.consent)
                 start_with(client, installed, cli.working_copy.author if cli.working_copy else _user_name(), early)
-                planned = apply(cli, client, installed, again=options.again)
+                planned = apply(cli, client, installed, options.consent, again=options.again)
         replicas = submit_replicas(cli, installed)
         for line in with_file_lines(cli, replica_lines(replicas)):
             cli.message(line)
@@ -223,30 +231,30 @@ def _print_upgrade_notes(cli: CliContext) -> None:
             cli.message(notes, "yellow")
 
 
-def _warn_of_results(cli: CliContext, spec: PlatformSpec) -> None:
-    """Print the changes of divisions and device lists. A stopped platform applies them without a plan."""
+def review_while_stopped(cli: CliContext, spec: PlatformSpec, consent: Consent) -> None:
+    """A stopped platform applies the file as it starts, so print its risks and require consent to deletions here."""
+    old, settings = PlatformSpec(spec.name, {}), list[SettingChange]()
     with suppress(Error, *LOOKUP_ERRORS):  # the platform reports a damaged store
-        old = from_files(stored_state(cli.home))
-        if old is None or old.digest == spec.digest:
-            return
-        settings = plan(old, spec, redactor_for_plan(cli.home, old, spec)).settings
-        lists = (".tags", ".hosts")
-        changed = [
-            item for item in settings if DIVISION_CHANGES in item.warning or (item.old and item.key.endswith(lists))
-        ]
-        for line in setting_lines(changed, cli.display(sys.stderr)):
-            cli.message(line)
-
-
-def warn_of_topic_risks(cli: CliContext, spec: PlatformSpec) -> None:
-    """Mark the settings that delete records of embedded topics. A stopped platform applies them without a plan."""
-    if not spec.topics or applied_from(cli.home).digest == spec.digest:
-        return
+        state = stored_state(cli.home)
+        if (applied := from_files(state)) is not None:
+            if applied.digest == spec.digest or spec.digest in rolled_back(state):
+                return
+            old, settings = applied, list(plan(applied, spec, redactor_for_plan(cli.home, applied, spec)).settings)
     with suppress(*LOOKUP_ERRORS):  # the platform reports unreadable files
         if topic_location.read(cli.home).engine(spec.engines.get("streams") or "embedded").startswith("embedded"):
-            risks = with_adoption_risks((), topics_in_files(cli.home, set(spec.topics)), spec.topics)
-            for line in setting_lines([risk for risk in risks if risk.risk == "data"], cli.display(sys.stderr)):
-                cli.message(line)
+            settings = with_adoption_risks(settings, topics_in_files(cli.home, set(spec.topics)), spec.topics)
+    deletions = measure_deletions(cli.home, old, spec, settings) if any(map(store_at_risk, settings)) else []
+    if deletions:
+        consent.require(unconfirmed(deletions))
+    notable = [setting for setting in with_amounts(settings, deletions) if _is_notable(setting)]
+    for line in setting_lines(notable, cli.display(sys.stderr)):
+        cli.message(line)
+
+
+def _is_notable(setting: SettingChange) -> bool:
+    """Whether a setting endangers data, or changes a division or a device list."""
+    changes_list = bool(setting.old) and setting.key.endswith((".tags", ".hosts"))
+    return setting.risk == "data" or DIVISION_CHANGES in setting.warning or changes_list
 
 
 def _after_apply(
@@ -362,7 +370,7 @@ def _print_former_homes(cli: CliContext, loaded: Loaded) -> None:
         )
 
 
-def apply(cli: CliContext, client: Client, loaded: Loaded, *, again: bool = False) -> Plan:
+def apply(cli: CliContext, client: Client, loaded: Loaded, consent: Consent, *, again: bool = False) -> Plan:
     """Apply a configuration if it has changed, and print the changes. One that was rolled back requires `again`."""
     print_warnings(cli, loaded)
     response = client.config()
@@ -379,7 +387,8 @@ def apply(cli: CliContext, client: Client, loaded: Loaded, *, again: bool = Fals
         note_files(client.home, loaded)
         return planned
     planned = with_existing_topics(client, planned, old, loaded.spec)
-    print_note(cli, client.apply(msgspec.to_builtins(loaded.spec), by=_user_name()))
+    spec = msgspec.to_builtins(loaded.spec)
+    print_note(cli, consent.send(lambda allowed: client.apply(spec, by=_user_name(), allow_deletion=allowed)))
     note_files(client.home, loaded)
     if old is not None:
         for line in plan_lines(planned, cli.display(sys.stderr)):

@@ -2,19 +2,22 @@
 
 import math
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cache
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from headworks.config.differences.limits import Limits
 from headworks.connector_api.registry import SCHEMES
 from headworks.foundation.addresses import strip_credentials
 from headworks.foundation.durations import duration
 from headworks.model.alarms.alerts import SEVERITIES
-from headworks.model.changes import Risk
+from headworks.model.changes import Risk, SettingChange
 from headworks.model.specs import UnitSpec
 
+Store = Literal[
+    "topic age", "topic size", "topic keys", "targets", "log age", "log size", "state", "volume", "backups", "home"
+]
 _UNIT = r"(?:services|tasks|stages)\.[^.]+\."
 _PROXY = rf"(?:{_UNIT}proxy|console\.https)\."
 _TOPIC = r"topics\..+\."
@@ -86,43 +89,58 @@ def _loses_encryption(old: Any, new: Any) -> bool:
 
 
 def _shortens_targets(old: Any, new: Any) -> bool:
-    """A new target counts too, because its table or directory may already hold data."""
-    before = _retentions(old)
-    return any(seconds < before.get(target, math.inf) for target, seconds in _retentions(new).items())
+    return bool(shortened_targets(old or (), new or ()))
 
 
-def _retentions(targets: Any) -> dict[str, float]:
-    retentions = {}
-    for address in targets or ():
-        if match := _RETENTION.search(address):
-            target = strip_credentials(address) + "".join(re.findall(r"\btable=[^&]*", address))
-            retentions[target] = 0.0
-            with suppress(ValueError):  # a variable that is expanded later
-                retentions[target] = duration(match[1])
-    return retentions
+def shortened_targets(old: Sequence[str], new: Sequence[str]) -> dict[str, bool]:
+    """The targets with a shorter retention, and whether each was declared before. A new one may already hold data."""
+    before = {_identity(address): _retention_s(address) for address in old}
+    return {
+        address: _identity(address) in before
+        for address in new
+        if _retention_s(address) < before.get(_identity(address), math.inf)
+    }
+
+
+def _identity(address: str) -> str:
+    return strip_credentials(address).partition("?")[0] + "".join(re.findall(r"\btable=[^&]*", address))
+
+
+def _retention_s(address: str) -> float:
+    if not (match := _RETENTION.search(address)):
+        return math.inf
+    with suppress(ValueError):  # a variable that is expanded later
+        return duration(match[1])
+    return 0.0
 
 
 class _Rule(NamedTuple):
+    """`store` is set if the change deletes data, which `operations/deletions.py` then measures."""
+
     keys: str
     applies: Callable[[Any, Any], bool]
     risk: Risk
     warning: str
+    store: Store | None = None
 
 
 _RULES = (
-    _Rule(rf"{_TOPIC}settings\.(.*retention.*|cleanup\.policy)", _is_changed, "data", "may delete records"),
-    _Rule(rf"{_TOPIC}retention(\.size)?", _is_lowered, "data", "deletes the oldest records"),
-    _Rule(rf"{_TOPIC}retention\.explicit", _is_set, "data", "deletes old records even if they are unread"),
-    _Rule(rf"{_TOPIC}compact", _is_set, "data", "deletes all but the newest record of each key"),
-    _Rule(rf"{_UNIT}to", _shortens_targets, "data", "deletes old rows or files in the target"),
-    _Rule(rf"{_UNIT}logs\.keep(_for)?", _is_lowered, "data", "deletes old logs"),
-    _Rule(rf"{_UNIT}state\.expire", _is_lowered, "data", "deletes the state of idle keys"),
+    _Rule(rf"{_TOPIC}settings\.retention\.strict", _is_set, "data", "deletes old records even if they are unread",
+          "topic age"),
+    _Rule(rf"{_TOPIC}settings\.(.*retention\.(ms|bytes)|cleanup\.policy)", _is_changed, "data", "may delete records"),
+    _Rule(rf"{_TOPIC}retention", _is_lowered, "data", "deletes the oldest records", "topic age"),
+    _Rule(rf"{_TOPIC}retention\.size", _is_lowered, "data", "deletes the oldest records", "topic size"),
+    _Rule(rf"{_TOPIC}compact", _is_set, "data", "deletes all but the newest record of each key", "topic keys"),
+    _Rule(rf"{_UNIT}to", _shortens_targets, "data", "deletes old rows or files in the target", "targets"),
+    _Rule(rf"{_UNIT}logs\.keep", _is_lowered, "data", "deletes old logs", "log size"),
+    _Rule(rf"{_UNIT}logs\.keep_for", _is_lowered, "data", "deletes old logs", "log age"),
+    _Rule(rf"{_UNIT}state\.expire", _is_lowered, "data", "deletes the state of idle keys", "state"),
     _Rule(rf"{_UNIT}data\.(directory|volume)", _is_changed, "data", "existing data is not moved"),
     _Rule(rf"{_UNIT}env\.ACCOUNT_TOPICS", lambda _, new: bool(new), "data",
           "Mosquitto discards these accounts' messages to other topics without a report"),
-    _Rule(r"volumes\..+\.expire", _is_lowered, "data", "deletes old files"),
-    _Rule(r"backup\.keep_for", _is_lowered, "data", "deletes old backups"),
-    _Rule("disk_limit", _is_lowered, "data", "deletes old logs, releases and history to stay below it"),
+    _Rule(r"volumes\..+\.expire", _is_lowered, "data", "deletes old files", "volume"),
+    _Rule(r"backup\.keep_for", _is_lowered, "data", "deletes old backups", "backups"),
+    _Rule("disk_limit", _is_lowered, "data", "deletes old logs, releases and history to stay below it", "home"),
     _Rule(r"engines\.streams(\.servers)?", _is_unset, "data", "existing records are not moved"),
     _Rule(rf"{_TOPIC}(durability|schema\.compatibility)", lambda _, new: new == "none", "protection", "is turned off"),
     _Rule(rf"{_TOPIC}settings\.min\.insync\.replicas", lambda old, new: (new or "") < (old or ""),
@@ -197,6 +215,14 @@ def risk_of(key: str, old: Any, new: Any) -> tuple[Risk | None, str]:
         if pattern.fullmatch(key) and rule.applies(old, new):
             return rule.risk, rule.warning
     return None, ""
+
+
+def store_at_risk(setting: SettingChange) -> Store | None:
+    """The data that a setting of a plan deletes, if there is any."""
+    for pattern, rule in zip(_patterns(), _RULES, strict=True) if setting.risk == "data" else ():
+        if pattern.fullmatch(setting.key) and rule.warning in setting.warning:
+            return rule.store
+    return None
 
 
 def risk_of_removal(section: str, unit: UnitSpec) -> tuple[Risk | None, str]:

@@ -51,12 +51,16 @@ async function askToGo(app, release, isBack, line) {
   const title = `${label} ${app} to ${release.name}`;
   const text = isBack ? "Release tasks do not run, so this release must be compatible with the migrations already applied." : "If the release fails, the app is rolled back.";
   const preview = h("div", { role: "status" }, "Planning …");
-  const setMissing = confirm({ title, label, text, body: preview, line: command(line) }, () => withNotice(title, async (message) => {
-    const { request } = await call(app, verb, { release: release.number });
+  const go = (allowDeletion) => withNotice(title, async (message) => {
+    const { request } = await call(app, verb, { release: release.number, allow_deletion: allowDeletion }).catch((fault) => {
+      if (fault.code === "deletes_data") askToDelete(fault.detail.deletions, line, () => go(true));
+      throw fault;
+    });
     const { status, result } = await outcome(request, message);
     if (status === "failed") message.fail(`${title}: failed`, short(result));
     else message.done(isBack ? `Rolled back ${app} to ${release.name}` : `Deployed ${app} ${release.name}`);
-  }));
+  });
+  const setMissing = confirm({ title, label, text, body: preview, line: command(line) }, () => go(false));
   setMissing(true);
   try {
     preview.replaceChildren(plan(await call(app, verb, { release: release.number, plan: true })));
@@ -65,6 +69,11 @@ async function askToGo(app, release, isBack, line) {
     if (!(fault instanceof Fault)) throw fault;
     preview.replaceChildren(h("p", { class: "bad" }, fault.message, ". ", fault.hint));
   }
+}
+
+function askToDelete(deletions, line, then) {
+  const body = h("div", {}, deletions.map((deletion) => h("p", { class: "bad" }, deletion)));
+  confirm({ title: "Delete stored data", label: "Delete", text: "Nothing has been changed yet.", body, line: command(`${line} --yes`) }, then);
 }
 
 function plan({ waves }) {

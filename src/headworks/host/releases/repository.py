@@ -35,6 +35,7 @@ def install(app: AppFolder, hooks: Mapping[str, str]) -> list[str]:
     _git(repository, "init", "--quiet", "--bare")
     _git(repository, "symbolic-ref", "HEAD", f"refs/heads/{BRANCH}")
     _git(repository, "config", "core.fsync", "all")  # git ignores this before 2.36, so the hooks sync as well
+    _git(repository, "config", "receive.advertisePushOptions", "true")
     (repository / "hooks").mkdir(exist_ok=True)
     for name, script in hooks.items():
         files.replace(repository / "hooks" / name, os.fsencode(script), durable=True, mode=0o755)

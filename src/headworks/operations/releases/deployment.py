@@ -44,6 +44,7 @@ from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stage.specs import ReleaseLists, StoredLists
 from headworks.model.supervision.routes import public_urls
 from headworks.nodes.identity import load
+from headworks.operations.consent import Consent
 from headworks.operations.listener import Listener
 from headworks.operations.older_platform import check_supported
 from headworks.operations.releases.installations import installation_of
@@ -127,7 +128,14 @@ def local_units(client: Client, *, is_home: bool = True) -> Callable[[UnitSpec],
     return is_local
 
 
-def announce(listener: Listener, client: Client, complete: CompleteRelease, resource: str = "releases") -> Upgrade:
+def announce(
+    listener: Listener,
+    client: Client,
+    complete: CompleteRelease,
+    resource: str = "releases",
+    *,
+    consent: Consent | None = None,
+) -> Upgrade:
     """Register a prepared release. The response has its number and its rollout request.
 
     `resource` is the endpoint, relative to the app.
@@ -137,7 +145,7 @@ def announce(listener: Listener, client: Client, complete: CompleteRelease, reso
         if release.app != UPDATE_APP:
             check_supported(client)
         _adopt_shared(listener, client, complete)
-        response = _register(client, release, resource)
+        response = (consent or Consent()).send(partial(_register, client, release, resource))
     except Error as error:
         may_be_known = isinstance(error, Unavailable) and "unsent" not in error.detail
         if complete.folder is not None:
@@ -149,9 +157,11 @@ def announce(listener: Listener, client: Client, complete: CompleteRelease, reso
     return response
 
 
-def _register(client: Client, release: Release, resource: str) -> Upgrade:
+def _register(client: Client, release: Release, resource: str, allow_deletion: bool) -> Upgrade:
     """The system process may exit after it has stored the release. Its successor then continues the rollout."""
     sent_at = time.time()
+    if allow_deletion:
+        resource += f"{'&' if '?' in resource else '?'}allow_deletion=1"
     try:
         body = msgspec.to_builtins(release)
         return client.fetch(Upgrade, "POST", f"/v1/apps/{release.app}/{resource}", body, timeout_s=CHANGE_S)
@@ -244,7 +254,13 @@ def archive_source(path: Path, app: str = "") -> Source:
 
 
 def deploy(
-    listener: Listener, client: Client, source: Source, *, allow_move: bool = False, newest: int | None = None
+    listener: Listener,
+    client: Client,
+    source: Source,
+    *,
+    allow_move: bool = False,
+    newest: int | None = None,
+    consent: Consent | None = None,
 ) -> Answer:
     """Prepare a release and follow its rollout. The result includes the exit status.
 
@@ -257,7 +273,7 @@ def deploy(
         source = replace(source, signature=_signature_of(source.path))
         with checked_archive(client.home, source.path) as (path, checked):
             prepared = make(listener, client, replace(source, path=path, origin=source.origin + checked))
-    return _activate(listener, client, prepared, source.deadline, allow_move=allow_move, newest=newest)
+    return _activate(listener, client, prepared, source.deadline, allow_move=allow_move, newest=newest, consent=consent)
 
 
 def _activate(
@@ -268,11 +284,13 @@ def _activate(
     *,
     allow_move: bool = False,
     newest: int | None = None,
+    consent: Consent | None = None,
 ) -> Answer:
     query = ["allow_move=true"] if allow_move else []
     if newest is not None:
         query.append(f"newest={newest}")
-    announced = announce(listener, client, prepared, f"releases?{'&'.join(query)}" if query else "releases")
+    resource = f"releases?{'&'.join(query)}" if query else "releases"
+    announced = announce(listener, client, prepared, resource, consent=consent)
     remaining_s = None if deadline is None else max(0.0, deadline - time.monotonic())
     code = roll_out(listener, client, prepared, announced, timeout_s=remaining_s)
     summary = {"app": prepared.release.app, "release": prepared.release.name, "number": announced["release"]}
@@ -284,7 +302,9 @@ def _activate(
     return {"schema": "hw.deploy/1", **summary, "exit_code": code}
 
 
-def redeploy(listener: Listener, client: Client, app: str, variables: Mapping[str, str | None]) -> Answer | None:
+def redeploy(
+    listener: Listener, client: Client, app: str, variables: Mapping[str, str | None], consent: Consent | None = None
+) -> Answer | None:
     """Deploy the files of the current release with other variables. None if the app has no current release."""
     current = next((entry for entry in releases_of(client, app) if entry["state"] == "current"), None)
     if current is None:
@@ -303,7 +323,7 @@ def redeploy(listener: Listener, client: Client, app: str, variables: Mapping[st
         prepared = make(listener, client, source)
     finally:
         scratch.discard()
-    return _activate(listener, client, prepared)
+    return _activate(listener, client, prepared, consent=consent)
 
 
 def _signature_of(archive: Path) -> bytes:

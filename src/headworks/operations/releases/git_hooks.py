@@ -21,7 +21,7 @@ from pathlib import Path
 
 import msgspec
 
-from headworks.client import Client
+from headworks.client import CHANGE_S, Client
 from headworks.client.change_origin import note_commit
 from headworks.client.find_home import command
 from headworks.client.responses import Apps
@@ -29,16 +29,19 @@ from headworks.errors import Error, Refused
 from headworks.exit_codes import Exit
 from headworks.foundation import files
 from headworks.host.releases.folders import AppFolder, ReleaseFolder
+from headworks.model.changes import SettingChange, unconfirmed
 from headworks.model.limits import RELEASE
 from headworks.model.releases.releases import Release, untested_note
 from headworks.names import short_names
 from headworks.native.locks import lock_file
+from headworks.operations.consent import Consent
 from headworks.operations.listener import Listener
 from headworks.operations.releases.deployment import announce, make, roll_out
 from headworks.operations.releases.preparation import CompleteRelease, Source
 
 GITLINK = "160000 "  # the mode of a submodule in a tree
 PREPARED = "headworks"  # in the repository: one file for each commit that `pre-receive` has prepared
+CONFIRMATION = "yes"  # the push option that confirms a deletion of stored data
 RULE = "=" * 72
 TAGS, HEADS = "refs/tags/", "refs/heads/"
 
@@ -82,6 +85,11 @@ def pre_receive(listener: Listener, client: Client, app: str, updates: list[Upda
             hint="to stop the app, run `hw app stop`",
         )
     prepared = _prepare(listener, client, app, released.new, updates)
+    if not _is_confirmed() and (deletions := _deletions(client, prepared.release)):
+        if prepared.folder is not None:
+            prepared.folder.discard()
+        _git("config", "receive.advertisePushOptions", "true")  # the repository may be from an earlier version
+        raise unconfirmed(deletions, f"confirm with `git push -o {CONFIRMATION}`")
     identity = prepared.folder.identity if prepared.folder is not None else None
     Path(PREPARED).mkdir(exist_ok=True)
     # This file protects the unlocked directory from pruning until `post-receive` has locked it again.
@@ -90,6 +98,20 @@ def pre_receive(listener: Listener, client: Client, app: str, updates: list[Upda
     )
     if prepared.folder is not None:
         prepared.folder.complete()
+
+
+def _is_confirmed() -> bool:
+    count = int(os.environ.get("GIT_PUSH_OPTION_COUNT", "0"))
+    return any(os.environ.get(f"GIT_PUSH_OPTION_{number}") == CONFIRMATION for number in range(count))
+
+
+def _deletions(client: Client, release: Release) -> list[SettingChange]:
+    """The settings that delete stored data. Without a plan, the deployment itself refuses them."""
+    with suppress(Error):
+        spec = msgspec.to_builtins(release.spec)
+        plan = client.call("POST", f"/v1/apps/{release.app}/plan", spec, timeout_s=CHANGE_S)
+        return msgspec.convert(plan.get("deletions", []), list[SettingChange])
+    return []
 
 
 def post_receive(listener: Listener, client: Client, app: str, updates: list[Update]) -> int:
@@ -106,7 +128,7 @@ def post_receive(listener: Listener, client: Client, app: str, updates: list[Upd
             return Exit.OK
         prepared = _prepared_release(client, app, update.new) or _prepare(listener, client, app, update.new, updates)
         note_commit(update.new)
-        announced = announce(listener, client, prepared)
+        announced = announce(listener, client, prepared, consent=Consent(is_given=_is_confirmed()))
     return roll_out(listener, client, prepared, announced)
 
 

@@ -119,7 +119,8 @@ class UpgradeBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     `release` is a name or number; null selects the newest release, or the previous one for a rollback. `plan` requests
     a dry run. `control` acts on an upgrade in progress. `by` is the user on whose behalf a program such as the console
-    sends the request. `allow_move` lets units leave the node that has their data.
+    sends the request. `allow_move` lets units leave the node that has their data. `allow_deletion` confirms a change
+    that deletes stored data.
     """
 
     release: str | int | None = None
@@ -127,6 +128,7 @@ class UpgradeBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     control: Literal["pause", "resume", "cancel"] | None = None
     by: str = ""
     allow_move: bool = False
+    allow_deletion: bool = False
 
 
 class ReadingsCheckEnded(msgspec.Struct, frozen=True):

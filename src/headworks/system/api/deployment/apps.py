@@ -56,6 +56,7 @@ from headworks.system.api.deployment.app_shapes import (
     WaveShape,
 )
 from headworks.system.api.deployment.config import BODY_BYTES_MAX
+from headworks.system.api.deployment.deletions import confirmed, release_deletions
 from headworks.system.api.deployment.file_rollback import roll_back_files
 from headworks.system.api.deployment.release_plan import check_topic_ownership, plan_waves, release_settings
 from headworks.system.api.endpoints import Http, endpoint
@@ -226,7 +227,7 @@ def _newest_of_files(state: State, app: str) -> int:
     "/v1/apps/{app}/releases",
     role="deployer",
     ssh_only=True,
-    query=("allow_move",),
+    query=("allow_move", "allow_deletion"),
     numbers=("newest",),
     body=Release,
     status=202,
@@ -239,17 +240,17 @@ async def add_release(context: ApiContext, http: Http) -> Upgrade:
     await check_topic_ownership(context, grant_of(http), body.spec)
     if "newest" in http.query_params:
         _check_newest(context, body.app, int(request_body.number(http, "newest", 0, 2**62)))
-    cluster = cluster_apps.of(context, body)
+    cluster, allow_deletion = cluster_apps.of(context, body), request_body.is_set(http, "allow_deletion")
     if context.nodes.apps is not None and http.query_params.get("allow_move") != "true":
         context.nodes.apps.check_storage(body.app, body)  # also if a removed cluster app returns as a local app
     if cluster is not None:
-        return await cluster_apps.deploy(context, cluster, body, by)
+        return await cluster_apps.deploy(context, cluster, body, by, allow_deletion=allow_deletion)
     async with context.controller.applying:
         now = context.clock.now()
         body = msgspec.structs.replace(body, at=now.wall)
         release = validate_release.named(context.controller.state, body, cluster_apps.newest(context, body.app))
         release = msgspec.structs.replace(release, by=release.by or by)
-        return await _begin(context, release, by, "new")
+        return await _begin(context, release, by, "new", UpgradeBody(allow_deletion=allow_deletion))
 
 
 def _check_newest(context: ApiContext, app: str, seen: int) -> None:
@@ -279,7 +280,7 @@ async def upgrade(context: ApiContext, http: Http) -> Upgrade:
             message = f"cannot upgrade {app}: its latest release {last.name} was rolled back ({last.reason})"
             raise Conflict(message, hint=f"retry it with `hw upgrade {app} {last.name}`", code="rolled_back")
         release = _find_release(app_releases, app, body.release) if body.release is not None else app_releases[-1]
-        return await _begin(context, release, by, "known", only_plan=body.plan)
+        return await _begin(context, release, by, "known", body)
 
 
 @endpoint("DELETE", "/v1/apps/{app}/readings-check", role=("operator", "deployer"), nodes=True)
@@ -314,7 +315,7 @@ async def rollback(context: ApiContext, http: Http) -> Upgrade:
         return await cluster_apps.change(context, cluster, app, body, by, is_back=True)
     async with context.controller.applying:
         if app == OF_FILES:
-            done = await roll_back_files(context, body.release, by, only_plan=body.plan)
+            done = await roll_back_files(context, body, by)
             waves_of = [WaveShape(0, done.changes)] if done.changes else []
             return Upgrade(app, done.old, done.new.name, done.new.number, done.request or None, waves_of, done.settings)
         state = context.controller.state
@@ -322,7 +323,7 @@ async def rollback(context: ApiContext, http: Http) -> Upgrade:
         target = body.release if body.release is not None else validate_release.previous_release(app, history)
         release = _find_release(app_releases, app, target)
         validate_release.check_rollback(history, release)
-        return await _begin(context, release, by, "back", only_plan=body.plan)
+        return await _begin(context, release, by, "back", body)
 
 
 @endpoint("DELETE", "/v1/apps/{app}", role="admin", status=202)
@@ -340,7 +341,7 @@ async def remove(context: ApiContext, http: Http) -> Upgrade:
             )
             raise NotFound(f"cannot remove {app}: it is not deployed", hint=hint, code="no_such_app")
         name = state.spec.name if state.spec is not None else ""
-        return await _begin(context, Release(app, "", "", PlatformSpec(name, {})), by, "back")
+        return await _begin(context, Release(app, "", "", PlatformSpec(name, {})), by, "back", UpgradeBody())
 
 
 @endpoint("POST", "/v1/apps/{app}/hold", role="admin", body=HoldBody, status=202)
@@ -364,7 +365,7 @@ def _find_release(app_releases: list[Release], app: str, selector: str | int) ->
 
 
 async def _begin(
-    context: ApiContext, release: Release, by: str, mode: Literal["new", "known", "back"], *, only_plan: bool = False
+    context: ApiContext, release: Release, by: str, mode: Literal["new", "known", "back"], body: UpgradeBody
 ) -> Upgrade:
     """Validate the transition to a release and start it. The caller must hold `Controller.applying`."""
     state, app, now = context.controller.state, release.app, context.clock.now()
@@ -389,10 +390,13 @@ async def _begin(
     redactor = await asyncio.to_thread(load_redactor, Path(context.home))
     planned = [WaveShape(*wave) for wave in plan_waves(before, after, redactor, runs_tasks=mode != "back")]
     old_name = name_of(state, app, numbers[-1]) if numbers[-1] else ""
-    settings = await release_settings(context, release_of(state, app, numbers[-1]), release)
+    old = release_of(state, app, numbers[-1])
+    settings = await release_settings(context, old, release)
+    deletions = await release_deletions(context, old, release, settings, is_local=True)
+    settings = confirmed(settings, deletions, is_allowed=body.plan or body.allow_deletion)
     in_order = planned[::-1] if mode == "back" else planned
     response = Upgrade(app, old_name, release.name, release.number, None, in_order, settings)
-    if only_plan:
+    if body.plan:
         return response
     args = {"app": app, "release": release.name}
     request = Request(f"r-{secrets.token_hex(5)}", "apply", (), by, now.wall, args)

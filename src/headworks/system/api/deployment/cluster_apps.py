@@ -33,9 +33,12 @@ from headworks.system.api.deployment.app_shapes import (
     UpgradeShape,
     WaveShape,
 )
+from headworks.system.api.deployment.deletions import confirmed, release_deletions
 from headworks.system.api.deployment.release_plan import plan_waves, release_settings
 from headworks.system.api.events.recording import attach_plan
 from headworks.system.requests import validate_release
+from headworks.system.scheduling.streams_engine import StreamsEngine
+from headworks.system.scheduling.trigger_offsets import commit_first_offsets
 lazy from headworks.system.cluster.apps.cluster_apps import ClusterApps
 
 REASONS_MAX = 5  # per app
@@ -78,7 +81,9 @@ def newest(context: ApiContext, app: str) -> int:
 # --- changes
 
 
-async def deploy(context: ApiContext, several: ClusterApps, release: Release, by: str) -> Upgrade:
+async def deploy(
+    context: ApiContext, several: ClusterApps, release: Release, by: str, *, allow_deletion: bool
+) -> Upgrade:
     """Validate a new release and deploy it to the cluster."""
     await check_store(several)
     state, now = context.controller.state, context.clock.now()
@@ -90,7 +95,8 @@ async def deploy(context: ApiContext, several: ClusterApps, release: Release, by
     await asyncio.to_thread(validate_release.check_transition, state, current, checked, now, limit, placed=False)
     old_name = _name(several, release.app)
     running = several.registry.apps.get(release.app, ClusterApp()).current or current
-    settings = await _settings(context, release.app, running, release)
+    settings = await _settings(context, release.app, running, release, is_allowed=allow_deletion)
+    await _commit_first_offsets(context, release.app, running, release)
     number, desired = await several.deploy(checked, by)
     return Upgrade(release.app, old_name, release.name, number, desired.request, [], settings)
 
@@ -120,7 +126,8 @@ async def change(
     if number and new is None:
         settings = _missing_plan("requested")
     else:
-        settings = await _settings(context, app, registry.apps[app].current, new)
+        is_allowed = body.plan or body.allow_deletion
+        settings = await _settings(context, app, registry.apps[app].current, new, is_allowed=is_allowed)
     planned = []
     if (old or new) and not any(setting.is_missing_plan for setting in settings):
         planned = [WaveShape(*wave) for wave in plan_waves(before, after, redactor, runs_tasks=not is_back)]
@@ -130,14 +137,34 @@ async def change(
         raise Conflict(f"cannot change {app}: a deployment is in progress", hint=hint, code="upgrading")
     if body.plan:
         return response
+    if new is not None:
+        await _commit_first_offsets(context, app, registry.apps[app].current, new)
     desired = await several.want(app, number, by, is_back=is_back)
     return msgspec.structs.replace(response, request=desired.request)
 
 
-async def _settings(context: ApiContext, app: str, current: int, new: Release | None) -> list[SettingChange]:
-    """The changed settings. They are unknown on a node that has never prepared the current release."""
+async def _commit_first_offsets(context: ApiContext, app: str, current: int, new: Release) -> None:
+    """A node that has never prepared the current release cannot tell which triggers are new."""
+    state = context.controller.state
+    old = release_of(state, app, current)
+    if old or not current:
+        streams = StreamsEngine.of(context.home, state.spec)
+        await asyncio.to_thread(commit_first_offsets, streams, full_release(old) if old else {}, full_release(new))
+
+
+async def _settings(
+    context: ApiContext, app: str, current: int, new: Release | None, *, is_allowed: bool
+) -> list[SettingChange]:
+    """The changed settings. They are unknown on a node that has never prepared the current release.
+
+    Raises Refused if they delete stored data, unless that `is_allowed`.
+    """
     old = release_of(context.controller.state, app, current)
-    return await release_settings(context, old, new) if old or not current else _missing_plan("current")
+    if current and old is None:
+        return _missing_plan("current")
+    settings = await release_settings(context, old, new)
+    deletions = await release_deletions(context, old, new, settings, is_local=False) if new else []
+    return confirmed(settings, deletions, is_allowed=is_allowed)
 
 
 def _missing_plan(side: str) -> list[SettingChange]:

@@ -12,11 +12,13 @@ from headworks.config.store_address import EMBEDDED
 from headworks.core.config_history import rolled_back
 from headworks.core.releases.deployed_apps import from_files, release_name
 from headworks.errors import Conflict, Refused
+from headworks.model.changes import SettingChange
 from headworks.model.events import ConfigApplied
 from headworks.model.home_format import FORMAT
 from headworks.model.limits import CONFIG_BYTES_MAX
 from headworks.model.specs import PlatformSpec
 from headworks.system.api.context import ApiContext
+from headworks.system.api.deployment.deletions import confirmed, file_deletions
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.events.recording import record_plan
 from headworks.system.api.request_body import caller_of, is_set, specs_of
@@ -61,10 +63,14 @@ async def config(context: ApiContext, http: Http) -> Config:
 
 
 class ConfigCheck(msgspec.Struct, frozen=True):
-    """Response of POST /v1/config/check. `obstacle` is the error that applying the configuration would return."""
+    """Response of POST /v1/config/check. `obstacle` is the error that applying the configuration would return.
+
+    `deletions` are the settings that delete stored data, and therefore need `allow_deletion`.
+    """
 
     obstacle: dict[str, Any] | None
     schema: str = "hw.config_check/1"
+    deletions: list[SettingChange] = []
 
 
 @endpoint("POST", "/v1/config/check", role="admin", body=PlatformSpec)
@@ -77,14 +83,15 @@ async def check(context: ApiContext, http: Http) -> ConfigCheck:
         await asyncio.to_thread(validate.check_format, ConfigApplied(spec), limits)
     except (Refused, Conflict) as error:
         return ConfigCheck(error.to_dict())
-    return ConfigCheck(None)
+    old = from_files(state)
+    return ConfigCheck(None, deletions=await file_deletions(context, old, spec, await record_plan(context, old, spec)))
 
 
-@endpoint("PUT", "/v1/config", role="admin", body=NewConfig)
+@endpoint("PUT", "/v1/config", role="admin", query=("allow_deletion",), body=NewConfig)
 async def apply(context: ApiContext, http: Http) -> Config:
     """Apply a file configuration.
 
-    The change is atomic. Deployed apps are not affected.
+    The change is atomic. Deployed apps are not affected. A change that deletes stored data needs `allow_deletion=1`.
     """
     body, by = await specs_of(http, NewConfig, BODY_BYTES_MAX), await caller_of(http)
     spec = body.spec
@@ -104,7 +111,9 @@ async def apply(context: ApiContext, http: Http) -> Config:
         await asyncio.to_thread(validate.check_config, before, spec, context.clock.now(), limit)
         if old == spec:
             return Config(spec.digest, None)
-        await record_plan(context, old, spec)
+        settings = await record_plan(context, old, spec)
+        deletions = await file_deletions(context, old, spec, settings)
+        confirmed(settings, deletions, is_allowed=is_set(http, "allow_deletion"))
         await context.nodes.follow_file(spec.engines.get("store", EMBEDDED))
         chain = request_chain(before, body.parent, body.ttl, body.ancestors)
         request = apply_request(chain, by, context.clock.now().wall)

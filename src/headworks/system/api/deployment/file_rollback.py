@@ -22,6 +22,8 @@ from headworks.model.events import ConfigApplied
 from headworks.model.releases.releases import OF_FILES, Release
 from headworks.model.state import State
 from headworks.system.api.context import ApiContext
+from headworks.system.api.deployment.app_shapes import UpgradeBody
+from headworks.system.api.deployment.deletions import confirmed, file_deletions
 from headworks.system.api.deployment.release_plan import plan_waves
 from headworks.system.api.events.recording import record_plan
 from headworks.system.api.supervision.requests import committed
@@ -40,10 +42,10 @@ class FileRollback(msgspec.Struct, frozen=True):
     request: str = ""
 
 
-async def roll_back_files(context: ApiContext, selector: str | int | None, by: str, *, only_plan: bool) -> FileRollback:
+async def roll_back_files(context: ApiContext, body: UpgradeBody, by: str) -> FileRollback:
     """Apply an earlier configuration, by default the previous one. The caller must hold `Controller.applying`."""
     state, now = context.controller.state, context.clock.now()
-    old, release = from_files(state), _select_config(state, selector)
+    old, release = from_files(state), _select_config(state, body.release)
     check_usable(release)
     redactor = await asyncio.to_thread(load_redactor, Path(context.home))
     planned = [
@@ -52,10 +54,12 @@ async def roll_back_files(context: ApiContext, selector: str | int | None, by: s
         for change in changes
     ]
     settings = await record_plan(context, old, release.spec)
+    deletions = await file_deletions(context, old, release.spec, settings)
+    settings = confirmed(settings, deletions, is_allowed=body.plan or body.allow_deletion)
     rollback = FileRollback(old.digest[:8] if old is not None else "", release, planned, settings)
     limit = context.store.limits.value_bytes_max
     await asyncio.to_thread(validate.check_config, state, release.spec, now, limit)
-    if only_plan:
+    if body.plan:
         return rollback
     await asyncio.to_thread(ReplacedFiles(Path(context.home), Path(release.spec.root)).restore, release.digest)
     request = apply_request(request_chain(state, None, None, ()), by, now.wall)

@@ -12,12 +12,13 @@ from headworks.errors import Conflict, NotFound, Refused
 from headworks.host.containers.pins import Pins, read_pins
 from headworks.host.releases.folders import AppFolder
 from headworks.host.releases.shared_sources import pins_file
-from headworks.model.changes import SettingChange
+from headworks.model.changes import SettingChange, with_amounts
 from headworks.model.releases.releases import Release
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.system.api.access.caller import grant_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.deployment.config import BODY_BYTES_MAX
+from headworks.system.api.deployment.deletions import release_deletions
 from headworks.system.api.deployment.release_plan import check_topic_ownership, release_settings
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import specs_of
@@ -28,7 +29,7 @@ from headworks.system.requests.validate_release import check_transition
 class AppPlan(msgspec.Struct, frozen=True):
     """The settings that differ from the current `release`, which is empty for a new app.
 
-    `obstacle` is the error that the deployment would return.
+    `obstacle` is the error that the deployment would return. `deletions` are the settings that delete stored data.
     """
 
     app: str
@@ -36,6 +37,7 @@ class AppPlan(msgspec.Struct, frozen=True):
     settings: list[SettingChange]
     schema: str = "hw.app_plan/1"
     obstacle: dict[str, Any] | None = None
+    deletions: list[SettingChange] = []
 
 
 @endpoint("POST", "/v1/apps/{app}/plan", role="deployer", ssh_only=True, body=PlatformSpec)
@@ -57,7 +59,10 @@ async def plan_app(context: ApiContext, http: Http) -> AppPlan:
     new = Release(app, "(planned)", "", replace(spec, units=units))
     settings = await release_settings(context, old, new)
     obstacle = await _obstacle(context, new) if units or spec.topics else None
-    return AppPlan(app, old.name if old else "", settings, obstacle=obstacle)
+    is_local = cluster is None or not (cluster.has(app) or any(unit.node for unit in units.values()))
+    deletions = await release_deletions(context, old, new, settings, is_local=is_local)
+    settings = with_amounts(settings, deletions)
+    return AppPlan(app, old.name if old else "", settings, obstacle=obstacle, deletions=deletions)
 
 
 async def _obstacle(context: ApiContext, release: Release) -> dict[str, Any] | None:
