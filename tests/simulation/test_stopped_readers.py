@@ -134,7 +134,7 @@ def test_a_strict_limit_deletes_unread_records_and_reports_them(plant: Plant) ->
     assert [(loss.group, loss.records) for loss in plant.retention.report.losses] == [("main.bill", 7)]
 
 
-@pytest.mark.parametrize(("plant", "lost"), [("2d", 7), ("forever", 0), ("{}", 0)], indirect=["plant"])
+@pytest.mark.parametrize(("plant", "lost"), [("2d", 7), ("forever", 0), ("null", 0)], indirect=["plant"])
 def test_a_low_disk_ends_the_wait_of_a_time_limit(plant: Plant, lost: int, monkeypatch: pytest.MonkeyPatch) -> None:
     plant.live(9, stopped="main.bill")
     timeline = SimpleNamespace(now=lambda: Moment.at(plant.now_ms / 1000))

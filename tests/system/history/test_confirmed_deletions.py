@@ -62,7 +62,8 @@ def test_a_mistyped_retention_is_refused_and_can_be_rolled_back() -> None:
         wait_for_ages(here, "archive", 50, 0)
         here.hw("rollback").good()
         wait_for_ages(here, "archive", 300, 200, 100, 50, 0)
-        assert here.hw("rollback", "main", "3").code == 2
+        mistyped = here.hw("releases", "main", "--json").json["releases"][-2]["name"]
+        assert here.hw("rollback", "main", mistyped).code == 2
 
 
 def test_deployments_and_pushes_need_confirmation() -> None:

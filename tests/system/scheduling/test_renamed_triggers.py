@@ -6,7 +6,7 @@ from support.waiting import wait_for
 PLATFORM = """
 topics: {orders: {}}
 tasks:
-  %s: {command: 'cat "$HEADWORKS_RECORDS" >> seen', trigger: {data: {topic: orders, %s}}}
+  %s: {command: [sh, -c, 'cat "$HEADWORKS_RECORDS" >> seen'], trigger: {data: {topic: orders, %s}}}
 """
 
 

@@ -20,12 +20,13 @@ from headworks.connectors.parquet.runtime.maintenance import Maintenance
 from headworks.connectors.parquet.runtime.target import ParquetTarget
 from headworks.errors import Corrupt, Unavailable
 from headworks.foundation.file_locks import locked
-from headworks.foundation.timeline import Sample, advance
+from headworks.foundation.timeline import Moment, Sample, advance
 from headworks.history.files import day_files, due_files, external_sort, file_index, merging, recoverable_files
 from headworks.history.files.auxiliary_files import is_archive_scratch
 from headworks.history.files.due_files import expired_files, next_merge
 from headworks.history.files.file_index import FileIndex
 from headworks.history.files.file_names import DAY_MS, day_of
+from headworks.history.files.recoverable_files import RecoverableFiles
 from headworks.history.files.rewrite import Rewrite
 from headworks.home import Layout
 from headworks.model.stage.positions import Position
@@ -215,6 +216,7 @@ assert "pyarrow" not in sys.modules and not target.warning
 
 def test_a_rare_archive_writes_merges_and_expires_without_importing_pyarrow(archive):
     archive.fill(30, 5, 0)
+    RecoverableFiles(archive.storage).begin(20 * 86_400, Moment.at(ago(9) / 1000))  # the retention is not new
     command = [sys.executable, "-c", RARE_ARCHIVE, str(archive.path), str(ago(0))]
     subprocess.run(command, env={**os.environ, "PYTHONPATH": str(ROOT / "tests")}, check=True)
     assert archive.numbers() == [1, 2, 3]
@@ -241,7 +243,8 @@ def test_the_target_warns_of_a_failed_merge_until_it_succeeds(archive, monkeypat
     assert archive.names() == [(day_of(ago(5)), 1), ("", 2)]
 
 
-def test_retention_deletes_whole_files_in_order_but_never_the_newest(archive):
+def test_retention_deletes_whole_files_in_order_but_never_the_newest(archive, monkeypatch):
+    monkeypatch.setattr(recoverable_files, "KEEP_S", 0)
     for times_ms in ([ago(30)], [ago(30), ago(10)], [ago(30)], [ago(30)]):
         archive.write(*times_ms)
     archive.maintain("retention=20d")

@@ -100,6 +100,7 @@ def test_logs_count_beyond_their_new_limit(tmp_path: Path) -> None:
 def test_backups_count_once_there_is_one(tmp_path: Path) -> None:
     old, new = (f"backup: {{to: /mnt/backups, keep_for: {days}d}}" for days in (90, 9))
     assert amounts(tmp_path, old, new) == []
+    (tmp_path / "runtime").mkdir()
     write_status(tmp_path, BackupStatus(last_at=time.time()))
     assert amounts(tmp_path, old, new) == ["an unknown amount"]
 

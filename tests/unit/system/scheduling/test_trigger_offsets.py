@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from headworks.model.cluster.placement import Placement
+from headworks.model.cluster.placement import NodeChoice
 from headworks.model.scheduling.triggers import Data
 from headworks.model.specs import UnitSpec
 from headworks.model.state import Now
@@ -15,12 +15,12 @@ from headworks.system.scheduling.topic_records import TopicWatch
 from support.inside import Inside
 
 
-@pytest.mark.parametrize(("node", "first"), [(Placement(), 2), (None, 5)])
+@pytest.mark.parametrize(("node", "first"), [(NodeChoice(), 2), (None, 5)])
 def test_a_late_node_resumes_from_the_offset_of_the_deployment(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, node: Placement | None, first: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, node: NodeChoice | None, first: int
 ) -> None:
     trigger = Data("orders")
-    unit = UnitSpec("shop", "pack", "task", ("true",), triggers=(trigger,), node=node)
+    unit = UnitSpec("shop", "pack", "task", ("true",), "/", triggers=(trigger,), node=node)
     units, streams = {unit.full_name: unit}, StreamsEngine(str(tmp_path))
     with Inside(tmp_path) as inside, inside.cluster() as client:
         monkeypatch.setattr(StreamsEngine, "place", lambda _: "")
