@@ -73,6 +73,7 @@ UNSYNCED = {
         "streams/log/recovery/quarantine.py:_create", "streams/hosted/segments.py:write_segments",
     ),
     "a durable write to the same directory follows": ("*:deploy_candidate", "streams/address.py:secure"),
+    "an expired file that reappears expires again": ("history/files/recoverable_files.py:keep",),
     "repeated at the next start if it is lost": (
         "host/unit_python.py:_link", "operations/releases/rebuilding.py:_restore_previous",
         "streams/log/segments.py:_set_aside", "recipes/etcd/member.py:_write_peer_certificate",

@@ -85,7 +85,8 @@ def measure_deletions(
     home: Path, old: PlatformSpec, new: PlatformSpec, settings: Iterable[SettingChange], *, is_local: bool = True
 ) -> list[SettingChange]:
     """The settings that delete data now, with the amounts. `is_local`: their units run only on this node."""
-    stores, deletions = _Stores(home, old, new, is_local), []
+    stores = _Stores(home, old, new, is_local)
+    deletions: list[SettingChange] = []
     for setting in settings:
         if (store := store_at_risk(setting)) and (amount := str(stores.deleted_from(store, setting.subject))):
             deletions.append(setting.deleting(amount))

@@ -8,6 +8,7 @@ from headworks.streams.address import read
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from support.cli import Site, site
+from support.terminal import Terminal
 from support.waiting import wait_for
 
 PLATFORM = """
@@ -53,6 +54,10 @@ def test_a_mistyped_retention_is_refused_and_can_be_rolled_back() -> None:
         assert "in the target: 3 days, " in plan and "--yes" in plan
         for refused in (here.hw("apply"), here.hw("up", ".", "-d")):
             assert refused.code == 2 and "3 days" in refused.err and "--yes" in refused.err
+        terminal = Terminal(here, "apply")
+        terminal.until("Delete it?")
+        terminal.type("n\r")
+        assert terminal.ended() == 2
         here.hw("down").good()
         assert here.hw("up", ".", "-d").code == 2
         here.hw("up", "-d").good()

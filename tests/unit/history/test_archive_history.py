@@ -20,6 +20,7 @@ from headworks.historian.queries import engine
 from headworks.historian.queries.scan import ALL_TIME, Scan
 from headworks.historian.queries.tables import TableCatalog
 from headworks.history import overlap
+from headworks.history.files import recoverable_files
 from headworks.history.files.file_names import DAY_MS, day_of
 from headworks.history.files.merging import Merge
 from headworks.history.files.parquet_columns import Columns
@@ -226,7 +227,8 @@ def test_too_many_records_to_compare_are_reported(history, monkeypatch):
     assert values == [3, 4] and f"{day_of(ago(20))} to {day_of(ago(0))}" in warning
 
 
-def test_files_expire_even_if_the_mark_cannot_be_written(history):
+def test_files_expire_even_if_the_mark_cannot_be_written(history, monkeypatch):
+    monkeypatch.setattr(recoverable_files, "KEEP_S", 0)
     history.add(9, 0)
     (history.path / ".s.expired").mkdir()
     with pytest.raises(IsADirectoryError):

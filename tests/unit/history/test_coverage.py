@@ -214,14 +214,14 @@ def test_an_unreadable_archive_is_ignored_unless_it_has_corrections(plant):
         plant.recompute(1, corrected=corrected)
 
 
-def test_a_buffered_import_is_written_when_the_retention_is_shortened(plant):
+def test_a_buffered_import_is_written_when_a_strict_retention_is_shortened(plant):
     plant.client.change_configs(plant.source, {"retention.ms": str(400 * DAY_MS)})
     delivery = plant.archive()
     plant.readings((minute, 1) for minute in range(100))
     delivery._step()
     delivery._measure_backlog(at_once=True)
     assert not list(Path("archive").glob("*.parquet"))
-    plant.client.change_configs(plant.source, {"retention.ms": str(2 * DAY_MS)})
+    plant.client.change_configs(plant.source, {"retention.ms": str(2 * DAY_MS), "retention.strict": "true"})
     delivery._measure_backlog(at_once=True)
     plant.stop_archive()  # drops the buffer, like a crash
     plant.expire()

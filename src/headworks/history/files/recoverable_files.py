@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 
 from headworks.foundation import files
-from headworks.foundation.disk_space import disk_space
+from headworks.foundation.disk_space import DISK_FULL, disk_space
 from headworks.foundation.timeline import Moment
 from headworks.history.files.auxiliary_files import RECOVERABLE
 from headworks.history.files.file_names import FileName, stage_names
@@ -75,8 +75,8 @@ class RecoverableFiles:
             if self._is_within_day(retention, now):
                 self._save_marks()
                 return True
-        except OSError:
-            if not disk_space(self._storage.directory).is_low:
+        except OSError as error:
+            if error.errno not in DISK_FULL:
                 raise
         self.discard()
         return False
