@@ -10,6 +10,7 @@ from pathlib import Path
 
 import msgspec
 
+from headworks.config.differences.adopted_topics import with_adoption_risks
 from headworks.config.known_secrets import load_redactor
 from headworks.core.cluster import convergence
 from headworks.core.cluster.apply_assignment import full_release
@@ -36,6 +37,7 @@ from headworks.system.api.deployment.app_shapes import (
 from headworks.system.api.deployment.deletions import confirmed, release_deletions
 from headworks.system.api.deployment.release_plan import plan_waves, release_settings
 from headworks.system.api.events.recording import attach_plan
+from headworks.system.processes.actual_topics import actual_topics
 from headworks.system.requests import validate_release
 from headworks.system.scheduling.streams_engine import StreamsEngine
 from headworks.system.scheduling.trigger_offsets import commit_first_offsets
@@ -160,9 +162,12 @@ async def _settings(
     Raises Refused if they delete stored data, unless that `is_allowed`.
     """
     old = release_of(context.controller.state, app, current)
-    if current and old is None:
-        return _missing_plan("current")
-    settings = await release_settings(context, old, new)
+    if old or not current:
+        settings = await release_settings(context, old, new)
+    else:  # topics can still be compared with their actual settings
+        topics = new.spec.topics if new else {}
+        actual = await actual_topics(context.home, context.broker, topics)
+        settings = with_adoption_risks(_missing_plan("current"), actual, topics)
     deletions = await release_deletions(context, old, new, settings, is_local=False) if new else []
     return confirmed(settings, deletions, is_allowed=is_allowed)
 
