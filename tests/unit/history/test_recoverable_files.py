@@ -1,5 +1,6 @@
 """The files that a changed retention removes return with a longer one, for a day."""
 
+import errno
 import itertools
 import os
 import shutil
@@ -17,6 +18,7 @@ from headworks.history.files.expiry_mark import expired_before_ms
 from headworks.history.files.file_index import TIME_MIN
 from headworks.history.files.recoverable_files import KEEP_S, RecoverableFiles
 from support.archive_directory import Archive, ago, archive
+from support.volatile_disk import volatile_disk
 
 __all__ = ["archive"]
 LONG, SHORT = "merge=daily&retention=730d", "merge=daily&retention=73d"
@@ -96,6 +98,35 @@ def test_the_files_are_freed_after_a_day(archive, monkeypatch, seconds, rows):
     archive.maintain(SHORT)
     archive.maintain(LONG)
     assert archive.numbers() == rows
+
+
+@pytest.mark.parametrize("options", [LONG, "every=1h"])
+def test_a_repeated_mistake_is_recoverable_again(archive, monkeypatch, options):
+    shortened(archive).maintain(options)
+    pass_time(monkeypatch, 7 * KEEP_S)
+    archive.maintain(SHORT)
+    assert not RecoverableFiles(archive.storage).are_needed_by(73 * 86_400)
+    archive.maintain(options)
+    assert archive.numbers() == EVERY_ROW
+
+
+def test_the_marks_are_durable_before_a_file_moves(archive):
+    with volatile_disk() as disk:
+        assert RecoverableFiles(filled(archive).storage).begin(3600, Moment.at(time.time()))
+        for path in (archive.path / ".s.retention", archive.path / ".s.recoverable/.marks"):
+            assert disk.synced_content(path) == path.read_bytes()
+
+
+def test_only_a_full_disk_excuses_a_failure_to_keep_the_files(archive, monkeypatch):
+    recoverable, codes = RecoverableFiles(filled(archive).storage), iter([errno.EDQUOT, errno.EIO])
+
+    def fail(*_, **__):
+        raise OSError(next(codes), "injected")
+
+    monkeypatch.setattr(recoverable_files.files, "replace", fail)
+    assert not recoverable.begin(3600, Moment.at(time.time()))
+    with pytest.raises(OSError, match="injected"):
+        recoverable.begin(3600, Moment.at(time.time()))
 
 
 def test_an_unchanged_retention_deletes_at_once(archive, monkeypatch):

@@ -51,6 +51,11 @@ class RecoverableFiles:
         """Whether there is anything to restore or to free."""
         return self._directory.exists()
 
+    @property
+    def has_state(self) -> bool:
+        """Whether an earlier retention has left anything behind."""
+        return self.exist or self._retention_path.exists()
+
     def names(self) -> list[FileName]:
         """The former names of the files."""
         if not self._marks.exists():
@@ -104,6 +109,11 @@ class RecoverableFiles:
         files.remove_durably(self._marks)
         with suppress(FileNotFoundError):
             shutil.rmtree(self._directory)
+
+    def note_retention(self, keep_s: float) -> None:
+        """Forget an earlier retention, so that a return to it counts as a change."""
+        if not self._marks.exists() and self._retention().keep_s not in (0.0, keep_s):
+            files.remove_durably(self._retention_path)
 
     def _retention(self) -> _Retention:
         with suppress(FileNotFoundError, msgspec.DecodeError):

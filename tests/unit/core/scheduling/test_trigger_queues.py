@@ -9,7 +9,7 @@ from headworks.core.scheduling.trigger_queues import inherited_inputs
 from headworks.errors import Refused
 from headworks.model.scheduling.trigger_input import InputItem, TriggerInput, WatchedInput
 from headworks.model.specs import UnitSpec
-from headworks.model.state import Instance, Start, State, TriggerState
+from headworks.model.state import Instance, Run, Start, State, TriggerState
 from headworks.system.requests.renamed_stages import check_renamed
 
 WAITING = WatchedInput({"0": 9}, (InputItem("0", 8, 0.0),))
@@ -74,4 +74,17 @@ def test_the_records_of_a_removed_task_s_starts_are_pending_again(
         trigger_states={"main/a": TriggerState("main/a", watched={"0": WAITING})},
     )
     inherited = inherited_inputs(state, tasks(tmp_path, a=data()), tasks(tmp_path, b=data("formerly: a"), **kept))
+    assert [item.number for item in inherited["main/b"]["0"].pending] == offsets
+
+
+@pytest.mark.parametrize(("again_at", "offsets"), [(5.0, [7, 8]), (None, [8])])
+def test_the_records_of_the_last_run_return_only_if_it_would_be_retried(
+    tmp_path: Path, again_at: float | None, offsets: list[int]
+) -> None:
+    last = Run("main/a#1", 1, "", "", 1, 0.0, trigger_input=TriggerInput("t", (InputItem("0", 7, 0.0),)))
+    state = State(
+        instances={"main/a": Instance("main/a", "main/a", last=last, again_at=again_at)},
+        trigger_states={"main/a": TriggerState("main/a", watched={"0": WAITING})},
+    )
+    inherited = inherited_inputs(state, tasks(tmp_path, a=data()), tasks(tmp_path, b=data("formerly: a")))
     assert [item.number for item in inherited["main/b"]["0"].pending] == offsets

@@ -84,7 +84,7 @@ class Maintenance:
         if self._is_started:
             return
         self._is_started = True
-        if self._keep_s or self._merges or self._has_recoverable_files():
+        if self._keep_s or self._merges or (self._recoverable and self._recoverable.has_state):
             threading.Thread(target=self._run, name="archive maintenance", daemon=True).start()
 
     def _has_recoverable_files(self) -> bool:
@@ -172,6 +172,7 @@ class Maintenance:
             log.info("restored %s expired files of %s", count, self._route.target.shown)
         elif self._recoverable.exist and self._recoverable.are_due(trusted_now()):
             self._recoverable.discard()
+        self._recoverable.note_retention(self._keep_s)
 
     def _may_merge(self) -> bool:
         """Original files must be merged in order, so merging waits while earlier ones can return."""
