@@ -38,7 +38,7 @@ def test_the_response_and_the_record_name_the_missing_release(tmp_path: Path, no
         await asyncio.sleep(5)
         record = ChangeRecord("1", 0.0, "ada", "upgrade", "accepted")
         recording._current.set(record)
-        context: Any = SimpleNamespace(controller=other, home=other.home)
+        context: Any = SimpleNamespace(controller=other, home=other.home, broker=None)
         response = await change(context, other.apps, "shop", UpgradeBody(1), "ada")
         assert list(map(str, record.plan)) == [f"plan: unavailable (this node has not prepared the {missing} release)"]
         assert response.request and response.settings == record.plan and not response.waves
