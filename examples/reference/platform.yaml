@@ -248,7 +248,10 @@ topics:                         # available to any Kafka client at $HEADWORKS_BO
   levels:
     partitions: 2               # maximum parallelism of a consumer group; can only be increased
     replicas: 1                 # replication factor; always 1 on the embedded broker
-    retention: {time: 30d, size: 1GiB}    # whichever is reached first; `retention: 30d` sets only the time
+    retention:                  # whichever is reached first; `retention: 30d` sets only the time
+      time: 30d
+      size: 1GiB
+      strict: true              # delete at `time` even what a declared reader has not read
     durability: group           # acknowledge writes after a shared fsync (group), their own fsync (each), or none
     schema:                     # `schema: levels.json` sets only the file
       file: levels.json         # a JSON Schema, with a version
@@ -441,6 +444,8 @@ tasks:                          # units that run to completion
           topic: levels
           key: pump-*           # only these keys
           where: value.level > 80 and headers.site == "north"
+          formerly: pump-alert  # the task that had this trigger; its unprocessed records carry over
+          start: newest         # where a new trigger begins; or `oldest`
           mode: each            # each: one run per `count`; batch: up to `count`; coalesce: all pending records
           count: 3
           within: 10s           # the three records must arrive within ten seconds

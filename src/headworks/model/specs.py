@@ -390,7 +390,7 @@ class TopicSpec(msgspec.Struct, frozen=True):
 
     @property
     def has_default_retention(self) -> bool:
-        """Whether the embedded broker may keep records longer for readers, and trim consumed ones for space."""
+        """Whether the embedded broker may delete consumed records early when the disk is low."""
         is_default = (self.retention_s, self.retention_bytes) == (DEFAULT_RETENTION_S, None)
         return is_default and not (self.fixed_retention or self.compact)
 

@@ -132,7 +132,7 @@
 - {section: Topic, at: topics.t, with: {history: 1d}, set: {history: 2d}, as: {history: to}}
 - {section: ReportSettings, at: reports.r, with: {topic: t, measures: {m: {sum: v}}, to: "smtp://h?to=a@b", send: day}, set: {send: week}, as: {send: command}}
 - {section: Topic, at: topics.t, file: {engines: {streams: "kafka://k:9092"}}, set: {replicas: 2, settings: {segment.ms: "1000"}}}
-- {section: Retention, at: topics.t.retention, with: {time: 1d}, set: {time: 2d, size: 1GB}, as: {time: retention}}
+- {section: Retention, at: topics.t.retention, with: {time: 1d}, set: {time: 2d, size: 1GB, strict: true}, as: {time: retention, strict: settings.retention.strict}}
 - section: RecordSchema
   at: topics.t.schema
   with: {file: a.json}
@@ -286,7 +286,7 @@
     {cron: "0 7 * * *", zone: Asia/Tokyo, days: [mon], except: [mon], roll: next, offset: 1, nth: 1, blackouts: b, spread: 9m,
      missed: all, missed_within: 9h, overlap: buffer_all, start_within: 9m}
 - {section: Clock, at: tasks.job.trigger.clock, file: {tasks: {job: {trigger: {cron: "0 2 * * *"}}}}, set: {gap: skip, fold: both}}
-- {section: DataTrigger, at: tasks.job.trigger.data, with: {topic: t}, set: {mode: coalesce, absent: 9m, topic: u, key: k, where: value.c > 1}}
+- {section: DataTrigger, at: tasks.job.trigger.data, with: {topic: t}, set: {mode: coalesce, absent: 9m, topic: u, key: k, where: value.c > 1, formerly: old, start: oldest}}
 - {section: DataTrigger, at: tasks.job.trigger.data, with: {topic: t, mode: batch, count: 2, within: 1m}, set: {count: 3, within: 9m}}
 - {section: DataTrigger, at: tasks.job.trigger.data, with: {topic: t, absent: 9m}, set: {per_key: true}, as: {per_key: silent_for}}
 - section: FileTrigger

@@ -12,11 +12,13 @@ import pytest
 from headworks.connectors.parquet.runtime import maintenance
 from headworks.foundation.disk_space import DiskSpace
 from headworks.foundation.timeline import Moment
+from headworks.history.changes.staging import StagedChange
 from headworks.history.files import recoverable_files
 from headworks.history.files.auxiliary_files import is_archive_scratch
 from headworks.history.files.expiry_mark import expired_before_ms
 from headworks.history.files.file_index import TIME_MIN
 from headworks.history.files.recoverable_files import KEEP_S, RecoverableFiles
+from headworks.history.files.rewrite import Rewrite
 from support.archive_directory import Archive, ago, archive
 from support.volatile_disk import volatile_disk
 
@@ -177,3 +179,11 @@ def test_a_crash_at_any_step_loses_and_repeats_no_row(archive, monkeypatch, prep
         trial.maintain(LONG)
         assert (trial.numbers(), expired_before_ms(trial.storage)) == (EVERY_ROW, TIME_MIN)
     assert crash_at > 5
+
+
+def test_a_correction_ends_the_recovery(archive):
+    rewrite = Rewrite(shortened(archive).path, "s")
+    with rewrite.exclusive():
+        StagedChange(archive.storage, rewrite).commit()
+    archive.maintain(LONG)
+    assert archive.numbers() == RECENT_ROWS

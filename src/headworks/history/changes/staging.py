@@ -13,6 +13,7 @@ from headworks.history.files.encodings import write_merged
 from headworks.history.files.expiry_mark import expired_before_ms
 from headworks.history.files.file_names import DAY_MS, day_of, stage_names
 from headworks.history.files.lineage import WRITTEN_ROWS, Lineage, lineage_path, read_lineage, written_rows
+from headworks.history.files.recoverable_files import RecoverableFiles
 from headworks.history.files.rewrite import Rewrite
 from headworks.history.files.storage import DirectoryStorage, StoredFile
 
@@ -85,4 +86,5 @@ class StagedChange:
         """Wait for readers and backups, and publish all files at once."""
         for writer, lineage in self._lineages.items():
             lineage.save(lineage_path(self.directory, self._storage.prefix + writer), expired_before_ms(self._storage))
+        RecoverableFiles(self._storage).discard()  # they lack this change, and may repeat its rows
         self._rewrite.commit(self._superseded)

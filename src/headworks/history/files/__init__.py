@@ -6,6 +6,7 @@ storage.py         lists and opens them; `row_groups.py` reads them, and `backup
 file_index.py      the time range, keys and columns of each file
 origin.py          the topic that a file is a copy of; `writers.py`: the stage that wrote it
 due_files.py       the files to expire or merge; `expiry_mark.py` records how far retention has deleted
+recoverable_files.py  keeps the files that a changed retention removes for a day
 merging.py         merges files, using `external_sort.py` and `day_files.py`; `lineage.py` records which were merged
 encodings.py       writes a merged file compactly; `decimal_columns.py` can store its doubles as decimals
 journal.py         lists loads and corrections; `handshake.py` coordinates them with the stage
