@@ -1,9 +1,13 @@
 """`use: prometheus` with the real server."""
 
+import base64
 import json
 from typing import Any
+from urllib.error import HTTPError
 from urllib.parse import urlencode
-from urllib.request import urlopen
+from urllib.request import Request, urlopen
+
+import pytest
 
 from support.ports import free_port
 from support.recipes import environment_of, service_site
@@ -12,7 +16,10 @@ from support.waiting import TIMEOUT_S, wait_for
 
 
 def get(url: str, path: str, **parameters: str) -> Any:
-    with urlopen(f"{url}/api/v1/{path}?{urlencode(parameters)}", timeout=TIMEOUT_S) as response:
+    login, _, server = url.removeprefix("http://").rpartition("@")
+    headers = {"Authorization": f"Basic {base64.b64encode(login.encode()).decode()}"} if login else {}
+    request = Request(f"http://{server}/api/v1/{path}?{urlencode(parameters)}", headers=headers)
+    with urlopen(request, timeout=TIMEOUT_S) as response:
         return json.load(response)["data"]
 
 
@@ -27,9 +34,12 @@ def test_prometheus_scrapes_the_platform_and_restores_its_samples() -> None:
         here.up(declare("prometheus", port=port, scrape_interval="1s", scrape_configs=job))
         assert_confined(here)
         url = environment_of(here, "api")["PROMETHEUS_URL"]
-        wait_for(lambda: samples(url, 'prometheus_build_info{job="self"}'), "the additional job")
+        wait_for(lambda: samples(url, 'up{job="self"}'), "the additional job")
         saved = wait_for(lambda: samples(url, selector), "the platform's metrics")
         assert get(url, "status/flags")["web.enable-admin-api"] == "false"
+        with pytest.raises(HTTPError, match="401") as refusal:
+            get(f"http://127.0.0.1:{port}", "labels")
+        refusal.value.close()
         back_up(here)
         restore(here)
         assert samples(url, selector)[: len(saved)] == saved

@@ -1,5 +1,5 @@
 # Writes the database to stdout as a tar archive. The snapshot API is not used, because enabling it would also let
-# every local user delete series.
+# every client delete series.
 #
 # Blocks are immutable and the write-ahead log is append-only, so hard links are a consistent snapshot unless a
 # compaction changes the set of files meanwhile. The server rebuilds chunks_head from the log.

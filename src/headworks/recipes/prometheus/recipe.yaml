@@ -1,6 +1,7 @@
 description: Prometheus server
 programs:
   commands: [prometheus]
+  external: {perl: perl-base}
   apt: prometheus
   conda: prometheus=2
   version_option: --version
@@ -22,6 +23,8 @@ service:
     - --storage.tsdb.retention.size=${retention_size}
   env:
     DATA_DIR: ${data_dir}
+    ADMIN_PASSWORD: ${admin_password}
+    ACCOUNTS: ""
     CONFIG: |
       global:
         scrape_interval: ${scrape_interval}
@@ -34,8 +37,8 @@ service:
           labels: {platform: "${platform}"}
       ${scrape_configs}
       ${config}
-  ready: {http: "http://127.0.0.1:${port}/-/ready", timeout: 10s, within: 1h}
-  health: {http: "http://127.0.0.1:${port}/-/healthy", timeout: 10s, failures: 6}
+  ready: {exec: [sh, "${recipe_dir}/check.sh", "${port}", /-/ready], timeout: 10s, within: 1h}
+  health: {exec: [sh, "${recipe_dir}/check.sh", "${port}", /-/healthy], timeout: 10s, failures: 6}
   stop: {to: main, grace: 5m}
   reload: HUP
   data:
@@ -50,4 +53,6 @@ services:
     ready: {http: "http://127.0.0.1:${exporter_port}/metrics", timeout: 10s}
     health: {http: "http://127.0.0.1:${exporter_port}/alive", status: 404, timeout: 10s, failures: 6}
 binding:
-  PROMETHEUS_URL: http://127.0.0.1:${port}
+  PROMETHEUS_URL: http://${username}:${password}@127.0.0.1:${port}
+  PROMETHEUS_USERNAME: ${username}
+  PROMETHEUS_PASSWORD: ${password}
