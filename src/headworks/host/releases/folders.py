@@ -57,9 +57,9 @@ class AppFolder:
         self.repository = self.path / "git"  # created by `hw git-remote`
 
     def create(self) -> None:
-        """Create missing directories. They must be traversable for units with their own `user:`."""
+        """Create missing directories. Units with their own `user:` must reach their code; the data is given to them."""
         for directory in (self.path, self.versions, self.data, self.logs, self.deploy):
-            directory.mkdir(mode=0o755, exist_ok=True)
+            directory.mkdir(mode=0o700 if directory in (self.data, self.logs) else 0o755, exist_ok=True)
 
     def previous_build(self, release: str) -> Path:
         """The path at which a rebuild keeps the old directory of a release until the new one is complete."""

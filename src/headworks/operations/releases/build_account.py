@@ -53,11 +53,13 @@ class BuildAccount:
     """`user` is empty for the user of this process."""
 
     user: str = ""
+    shares_data: bool = False  # whether units of further users, which include those of images, may read the app's data
 
     @classmethod
     def of(cls, units: Iterable[UnitSpec]) -> BuildAccount:
         """The account for the builds of an app with these units."""
-        users = (unit.user for unit in units if unit.user) if effective_uid() == 0 else ()
+        units = list(units)
+        users = [unit.user for unit in units if unit.user] if effective_uid() == 0 else []
         user = next(iter(users), "")
         if user:
             try:
@@ -66,10 +68,12 @@ class BuildAccount:
                 raise Refused(
                     f"cannot build: user `{user}` does not exist on this machine", hint="create the user"
                 ) from None
-        return cls(user)
+        return cls(user, shares_data=len(set(users)) > 1 or any(unit.container for unit in units))
 
     def take(self, release: Path, data: Path | None = None) -> None:
         """Give the account ownership of the release directory and the app's data directory."""
+        if data is not None and self.shares_data:
+            data.chmod(data.stat().st_mode | 0o055)
         if not self.user:
             return
         if closed := closed_to(self.user, release):

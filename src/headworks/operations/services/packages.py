@@ -52,12 +52,20 @@ def install(home: Path, packages: Sequence[str], progress: Progress, apt: str = 
                 staging = scratch / "environment"
                 channel.unpack(channel.resolve_tested(packages, has_data=has_data), staging, prefix)
                 files.replace(staging / PREFIX_FILE, os.fsencode(prefix), durable=False, mode=0o644)
+                _revoke_shared_write(staging)
                 files.sync_tree(staging)
                 if prefix.exists():  # the home was moved
                     prefix.rename(scratch / "outdated")
                 staging.rename(prefix)
                 files.sync(prefix.parent)
     return prefix / "bin"
+
+
+def _revoke_shared_write(tree: Path) -> None:
+    """Packages keep the modes that they were built with, whatever the umask, and many are writable by the group."""
+    for path in tree.rglob("*"):
+        if not path.is_symlink() and (mode := path.stat().st_mode) & 0o022:
+            path.chmod(mode & 0o755)
 
 
 def newest_version(home: Path, programs: PinnedPrograms, progress: Progress) -> str:
