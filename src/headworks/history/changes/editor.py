@@ -89,7 +89,8 @@ class HistoryEditor:
             if edit.changes_types and order.is_confirmed:
                 pause.enter_context(self._handshake.pausing())
             scratch = self._rewrite.staged / "scratch"
-            scratch.mkdir(parents=True)
+            self._rewrite.staged.mkdir(0o700)
+            scratch.mkdir()
             with closing(Workspace(self._own_snapshot(), scratch, order.zone, self._progress)) as workspace:
                 edit.compute(workspace)
                 workspace.states.retype()

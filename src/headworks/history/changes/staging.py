@@ -1,5 +1,6 @@
 """Prepares new and rewritten files of an archive, and commits them with their lineages."""
 
+import os
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -16,6 +17,7 @@ from headworks.history.files.lineage import WRITTEN_ROWS, Lineage, lineage_path,
 from headworks.history.files.recoverable_files import RecoverableFiles
 from headworks.history.files.rewrite import Rewrite
 from headworks.history.files.storage import DirectoryStorage, StoredFile
+from headworks.native.permissions import copy_permissions
 
 
 class StagedChange:
@@ -24,7 +26,7 @@ class StagedChange:
     def __init__(self, storage: DirectoryStorage, rewrite: Rewrite) -> None:
         self._storage, self._rewrite = storage, rewrite
         self.directory = rewrite.staged
-        self.directory.mkdir(exist_ok=True)
+        self.directory.mkdir(0o700, exist_ok=True)
         self.listed = storage.list_files()
         self._lineages = dict[str, Lineage]()
         self._numbers = dict[tuple[str, str], int]()  # the highest that each writer has used for each day
@@ -87,4 +89,12 @@ class StagedChange:
         for writer, lineage in self._lineages.items():
             lineage.save(lineage_path(self.directory, self._storage.prefix + writer), expired_before_ms(self._storage))
         RecoverableFiles(self._storage).discard()  # they lack this change, and may repeat its rows
+        self._match_archive()
         self._rewrite.commit(self._superseded)
+
+    def _match_archive(self) -> None:
+        """Give the files the permissions of the stage's latest one, because a command has its own umask and user."""
+        originals = [file for file in self.listed if file.name.is_original] or self.listed
+        if originals:
+            latest = max(originals, key=lambda file: file.modified_ns)
+            copy_permissions(os.stat(latest.location), self.directory)

@@ -122,7 +122,7 @@ class DirectoryStorage:
 
     def write_index(self, data: bytes) -> None:
         with suppress(OSError):
-            files.replace(self._index, data, durable=False, mode=0o666, shared=True)
+            files.replace(self._index, data, durable=False, shared=True)
 
     def read_expiry(self) -> bytes:
         with suppress(FileNotFoundError):

@@ -89,12 +89,12 @@ class SummaryFiles:
             if not self._may_write(len(data)):
                 return
             path = Path(self._path(subject, block))
-            self._directory.mkdir(exist_ok=True)
-            path.parent.mkdir(exist_ok=True)
+            self._directory.mkdir(0o700, exist_ok=True)
+            path.parent.mkdir(0o700, exist_ok=True)
             if self.fullness(block) >= 1:
                 self._evict(block)
             replaced_bytes = _allocated(path.stat().st_size) if path.exists() else 0
-            files.replace(path, data, durable=False, mode=0o666, shared=True)
+            files.replace(path, data, durable=False, shared=True)
             self._used_bytes[block] += _allocated(len(data)) - replaced_bytes
 
     def fullness(self, block: int) -> float:
@@ -135,8 +135,8 @@ class SummaryFiles:
 
     def mark_current(self, listed: Sequence[StoredFile], now_ms: int) -> None:
         """Record that `upkeep.py` has finished. Raises OSError."""
-        self._directory.mkdir(exist_ok=True)
-        files.replace(self._directory / "current", _digest(listed, now_ms).encode(), durable=False, mode=0o666)
+        self._directory.mkdir(0o700, exist_ok=True)
+        files.replace(self._directory / "current", _digest(listed, now_ms).encode(), durable=False)
 
     def _may_write(self, size_bytes: int) -> bool:
         is_ours = owner_uid(self._archive.stat()) == effective_uid()  # or the platform could not delete them
