@@ -478,7 +478,7 @@ start_platform() {
         platform_dir=/etc/headworks
         mkdir -p "$platform_dir"
         [ -s "$platform_dir/platform.yaml" ] ||
-            printf 'platform: headworks\nshared_topics: []\n' > "$platform_dir/platform.yaml"
+            printf 'platform: headworks\n' > "$platform_dir/platform.yaml"
         print_lines "platform: define your services in $platform_dir/platform.yaml, then run: sudo hw up $platform_dir"
     fi
     hw up "$platform_dir" -d

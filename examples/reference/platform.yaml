@@ -16,6 +16,7 @@ console:                        # the web console; `console: true` uses the defa
   url: https://ops.example.com/reference/   # public URL behind a reverse proxy
   proxy:                        # the proxy authenticates users
     addresses: 127.0.0.1
+    allow_users: [www-data]     # the user that it runs as, if it is on this machine
     user_header: X-Forwarded-User
     groups_header: X-Forwarded-Groups
     operators: [ops]            # groups and users that may make changes

@@ -44,6 +44,7 @@ class Layout:
     OFFSITE = "runtime/offsite"  # off-site backups: their status, restic's cache and scratch space; not backed up
     OUTBOUND = "runtime/outbound"  # CA bundles for the programs that download and upload
     OUTBOUND_SETTINGS = "runtime/outbound/settings.json"  # the applied `outbound:`, for stages and commands
+    UNIT_USERS = "runtime/unit-users"  # the users of units, whom the platform's listeners admit
     UNIT_PYTHON = "runtime/python"  # the virtual environment of `python` in units
     STAGE_WORKERS = "runtime/workers"  # a socket for each process that stages share, and their frames
     SEEN_FILES = "runtime/files"  # the files that have already triggered a task, once there are many

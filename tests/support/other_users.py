@@ -13,14 +13,14 @@ from support.waiting import wait_for
 NOBODY = 65534
 
 
-def as_nobody(work: Callable[[], Any]) -> Any:
+def as_nobody(work: Callable[[], Any], uid: int = NOBODY) -> Any:
     """Return the result of `work`, run as another user with the same primary group."""
     there, here = os.pipe()
     child = os.fork()
     if not child:
         try:
             os.setgroups([])
-            os.setuid(NOBODY)
+            os.setuid(uid)
             os.write(here, json.dumps(work()).encode())
         finally:
             os._exit(0)

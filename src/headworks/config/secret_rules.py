@@ -87,6 +87,11 @@ def in_text(text: str) -> Iterator[str]:
         yield from _in_parameter(name, "".join(alternatives))
 
 
+def is_credential_name(name: str) -> bool:
+    """Whether the name alone shows that its value is a secret: `api_key` or `db_pw`, but not `key`."""
+    return is_secret_name(name) or _ABBREVIATION.search(name) is not None
+
+
 def _in_parameter(name: str, value: str) -> Iterator[str]:
     """Skip `--password-file PATH` and `--password $PASSWORD`, and `key=COLUMN` in the address of a stage."""
     if name != "key" and _is_secret(name, value) and not _ORDINARY.search(name) and not _SHELL_EXPANSION.match(value):
@@ -94,6 +99,6 @@ def _in_parameter(name: str, value: str) -> Iterator[str]:
 
 
 def _is_secret(name: str, value: str) -> bool:
-    if is_secret_name(name) or _ABBREVIATION.search(name):
+    if is_credential_name(name):
         return True
     return len(value) >= AMBIGUOUS_CHARS_MIN and _AMBIGUOUS.search(name) is not None

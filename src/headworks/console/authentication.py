@@ -1,8 +1,8 @@
 """Authenticates requests and determines the user's role.
 
 Browsers send a session cookie, and programs a token (`Authorization: Bearer …`). A configured reverse proxy passes its
-user in a header, which is ignored from any other address. The system process stores all sessions and tokens
-(`system/access/`). They are cached here until a grant changes.
+user in a header, which is ignored from any other address and refused from other local users. The system process stores
+all sessions and tokens (`system/access/`). They are cached here until a grant changes.
 """
 
 import asyncio
@@ -19,6 +19,8 @@ from headworks.client.grant import GrantHolder, grants_revision, proxy_user, que
 from headworks.console.error_responses import LOG_IN
 from headworks.console.settings import Proxy, Settings
 from headworks.errors import Denied, Unavailable
+from headworks.foundation.http_server import caller_of
+from headworks.foundation.local_users import LocalUsers
 from headworks.foundation.redact import digest_of
 from headworks.roles import includes, outside_app
 
@@ -45,6 +47,8 @@ class Visitors:
 
     def __init__(self, client: Client, settings: Settings) -> None:
         self._client, self._proxy = client, settings.proxy
+        allowed = settings.proxy.allow_users if settings.proxy else ()
+        self._proxy_accounts = LocalUsers(client.home, allowed, "`allow_users: '{}'` to `console.proxy`")
         self._cookie_seed = crc32(bytes(client.home) + settings.public_host.encode())
         self._cache: dict[str, tuple[object, GrantHolder]] = {}  # by digest, with the revision of the grants
 
@@ -58,6 +62,7 @@ class Visitors:
     async def identify(self, http: HTTPConnection, *, accepts_basic: bool = False) -> Visitor:
         """Return the visitor. Raises Denied for an unknown one, or Unavailable if the platform cannot be queried."""
         if (visitor := _proxy_user(self._proxy, http)) is not None:
+            self._proxy_accounts.check(caller_of(http.scope))
             return visitor
         if token := _token_in(http, accepts_basic=accepts_basic):
             with suppress(Denied):  # an authenticating proxy may add its own token

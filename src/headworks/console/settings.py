@@ -28,6 +28,7 @@ class Proxy(msgspec.Struct, frozen=True):
     user_header: str = "X-Forwarded-User"
     groups_header: str = "X-Forwarded-Groups"
     operators: tuple[str, ...] = ()
+    allow_users: tuple[str, ...] = ()
 
 
 class Settings(msgspec.Struct, frozen=True):

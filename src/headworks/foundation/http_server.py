@@ -12,12 +12,14 @@ from typing import Any
 
 import msgspec
 from starlette.responses import Response
+from starlette.types import Scope
 from uvicorn.config import Config
 from uvicorn.protocols.http.h11_impl import H11Protocol
 from uvicorn.protocols.websockets.websockets_sansio_impl import WebSocketsSansIOProtocol
 from uvicorn.server import ServerState
 
 from headworks.errors import Error, Unavailable
+from headworks.foundation.local_users import Caller
 
 KEEP_ALIVE_S = 30
 FIRST_REQUEST_S = 10.0  # a client that connects and sends nothing is disconnected
@@ -38,12 +40,19 @@ def error_response(error: Error, status: int | None = None) -> Response:
     return response
 
 
+def caller_of(scope: Scope) -> Caller:
+    """The client of a request or WebSocket."""
+    caller: Caller = scope["state"]["caller"]
+    return caller
+
+
 class HttpProtocol(H11Protocol):
     """An HTTP connection that is closed if its first request does not arrive in time."""
 
     def connection_made(self, transport: Any) -> None:
         super().connection_made(transport)
         sock = transport.get_extra_info("socket")
+        self.app_state["caller"] = Caller(sock)  # each connection has its own state
         if sock is not None and sock.family in (socket.AF_INET, socket.AF_INET6):
             with suppress(OSError):  # macOS fails if the client has already disconnected
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # asyncio skips sockets it has not bound

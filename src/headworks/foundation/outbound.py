@@ -94,6 +94,7 @@ class Outbound(NamedTuple):
         try:
             if not path.exists() or path.read_bytes() != content:
                 files.replace(path, content, durable=False, mode=0o644, shared=True)
+                path.chmod(0o644)  # despite a stage's umask, because stages of other users share it
         except OSError as error:
             raise Unavailable(f"cannot write the CA bundle {path}: {error.strerror}") from None
         return str(path)

@@ -1,6 +1,7 @@
-"""Refuses the queries that the `hw` of 0.6.0 has read from a file of version 1, if they would now give other results.
+"""Checks the specs that the `hw` of 0.6.0 sends, because `hw self-update` leaves that command installed.
 
-`hw self-update` leaves that command installed. It cannot announce the change, and only other nodes would convert it.
+Queries from a file of version 1 are refused if they would now give other results: that command cannot announce the
+change, and only other nodes would convert them. Its default for `shared_topics` is replaced.
 """
 
 import json
@@ -8,11 +9,18 @@ from typing import Any
 
 from headworks.errors import Refused
 from headworks.migrations.queries import truncating
+from headworks.migrations.specs import FORMER_SHARED_TOPICS
 
 
-def check_queries(request: bytes) -> None:
-    """Raise Refused if a JSON request has a stage or converter of version 1 that may divide integers."""
-    json.loads(request, object_hook=_check_spec)
+def current_request(request: bytes) -> bytes:
+    """Convert a JSON request. Raises Refused if it has a stage or converter of version 1 that may divide integers."""
+    return json.dumps(json.loads(request, object_hook=_current_spec)).encode()
+
+
+def _current_spec(fields: dict[str, Any]) -> dict[str, Any]:
+    if "edition" in fields and fields.get("shared_topics") == list(FORMER_SHARED_TOPICS):
+        fields["shared_topics"] = []
+    return _check_spec(fields)
 
 
 def _check_spec(fields: dict[str, Any]) -> dict[str, Any]:

@@ -20,6 +20,7 @@ from headworks.model.specs import TASK_RESTART, Restart, TopicSpec, UnitSpec
 from headworks.model.stage.specs import StageSpec
 
 Stored = Mapping[str, Any]  # a spec as it was decoded from JSON, with the fields that its struct no longer has
+FORMER_SHARED_TOPICS = ("*",)  # the default, which a stored spec cannot tell from an explicit value
 _TLS_OPTIONS = {"cert": "certificate", "cert_key": "key"}
 
 

@@ -1,6 +1,7 @@
 """Converts the state in a store of formats 3 to 8 to format 9.
 
 * Specs of `version: 1` are rewritten so that they keep their results (`specs.py`).
+* Topics are closed to other users if all were shared, because that was also the default.
 * Digests are recomputed, because the earlier ones depended on the release that had added each field. Each run gets the
   new digest of the spec that it was started with, so nothing restarts.
 
@@ -24,6 +25,7 @@ from headworks.errors import Refused
 from headworks.foundation import files
 from headworks.home import Layout
 from headworks.migrations.specs import (
+    FORMER_SHARED_TOPICS,
     Stored,
     current_address,
     current_unit,
@@ -52,6 +54,7 @@ class ConvertedState:
         self.state = decode_state(self._entries.items())
         self.keys: set[str] = set()  # of the entries to write or delete
         self.is_version_1 = is_version_1(self._stored(PLATFORM_KEY))
+        self.closes_topics = self.state.spec is not None and self.state.spec.shared_topics == FORMER_SHARED_TOPICS
         self.version_1: set[str] = set()  # the applied stages of that version
         self.unreadable: dict[str, str] = {}  # those among them whose query could not be converted, and why
         self._unconverted: set[str] = set()  # the queries that are still of that version
@@ -198,7 +201,8 @@ def _with_current_settings(spec: PlatformSpec, stored: Stored) -> PlatformSpec:
         for name, topic in spec.topics.items()
     }
     engines = {name: current_address(address) for name, address in spec.engines.items()}
-    return replace(spec, topics=topics, engines=engines)
+    shared_topics = () if spec.shared_topics == FORMER_SHARED_TOPICS else spec.shared_topics
+    return replace(spec, topics=topics, engines=engines, shared_topics=shared_topics)
 
 
 def _with_run_digests(instance: Instance, digests: Mapping[str, str]) -> Instance:

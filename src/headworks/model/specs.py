@@ -402,6 +402,7 @@ class ProxySpec(msgspec.Struct, frozen=True):
     user_header: str = "X-Forwarded-User"
     groups_header: str = "X-Forwarded-Groups"
     operators: tuple[str, ...] = ()  # users and groups that may make changes; all others are read-only
+    allow_users: tuple[str, ...] = ()  # the users that a proxy on this machine may run as
 
 
 class ConsoleSpec(msgspec.Struct, frozen=True):

@@ -26,6 +26,7 @@ from typing import Any
 import msgspec
 
 from headworks.errors import Error, NotFound
+from headworks.foundation.local_users import ROOT, owner
 from headworks.foundation.relay import CHUNK_BYTES, Streams, relay
 from headworks.foundation.sd_notify import Notify
 from headworks.home import Layout
@@ -37,14 +38,12 @@ from headworks.nodes.topic_calls import OPEN_S, PROTOCOL, LinkSettings, calling_
 from headworks.streams import handover
 from headworks.streams.access import BrokerUser, ChangingFile
 from headworks.streams.address import bind
-from headworks.streams.broker.server.peer_user import owner
 from headworks.streams.broker.server.server import raise_descriptor_limit
 from headworks.streams.handover import NodeClient
 
 HANDSHAKES_MAX = 100  # unauthenticated connections; the oldest is dropped at the limit
 SETTINGS_S = 1.0
 FLUSH_TIMEOUT_S = 5.0  # to flush buffered data after one side has closed
-ROOT = 0
 
 
 class TopicLink:

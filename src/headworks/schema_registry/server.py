@@ -15,8 +15,9 @@ from starlette import requests
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
-from headworks.errors import Error
-from headworks.foundation.http_server import HttpServer
+from headworks.errors import Denied, Error
+from headworks.foundation.http_server import HttpServer, caller_of
+from headworks.foundation.local_users import LocalUsers
 from headworks.schema_registry.registry import Problem
 from headworks.schema_registry.requests import Request
 from headworks.schema_registry.topic import StoredRegistry
@@ -27,12 +28,12 @@ BODY_S_MAX = 60.0
 log = logging.getLogger("headworks")
 
 
-async def serve(listener: socket.socket, stored: StoredRegistry, stop: Awaitable[object]) -> None:
+async def serve(listener: socket.socket, stored: StoredRegistry, users: LocalUsers, stop: Awaitable[object]) -> None:
     """Serve the registry on a bound socket until `stop` completes."""
 
     async def application(scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "http":
-            status, body = await _answer(requests.Request(scope, receive), stored)
+            status, body = await _answer(requests.Request(scope, receive), stored, users)
             content = json.dumps(body, ensure_ascii=False).encode("utf-8", "surrogatepass")
             await Response(content, status, media_type=TYPE)(scope, receive, send)
         else:
@@ -44,8 +45,12 @@ async def serve(listener: socket.socket, stored: StoredRegistry, stop: Awaitable
     await server.close()
 
 
-async def _answer(http: requests.Request, stored: StoredRegistry) -> tuple[int, Any]:
+async def _answer(http: requests.Request, stored: StoredRegistry, users: LocalUsers) -> tuple[int, Any]:
     """The status and the body of the response."""
+    try:
+        users.check(caller_of(http.scope))
+    except Denied as error:
+        return 403, {"error_code": 40301, "message": f"{error.message}; {error.hint}"}
     raw_path = http.scope["raw_path"].decode("latin-1")  # a subject may contain an escaped slash
     path = [unquote(part) for part in raw_path.split("/") if part]
     query = {name: value for name, value in http.query_params.items() if value}

@@ -24,6 +24,7 @@ from headworks.host.failpoints import failpoint
 from headworks.migrations.home_files import migrate_files
 from headworks.model.keys import PLATFORM_KEY
 from headworks.model.state import State
+from headworks.system.access.unit_users import UnitUsersFile
 from headworks.system.boot.connection import BootConnection
 from headworks.system.clock_monitor import ClockMonitor
 from headworks.system.cluster.fleet.own_status import OwnStatus
@@ -130,10 +131,11 @@ async def assemble(home: Path, closing: AsyncExitStack) -> SystemContext:
 
 
 def _copy_settings_to_files(context: SystemContext) -> None:
-    """Keep the platform's name and outbound settings where other processes read them."""
+    """Keep the platform's name, outbound settings and users where other processes read them."""
     controller = context.controller
     outbound = OutboundCopy(Path(context.home), controller)
-    for copy in (partial(save_platform_name, context.installation), outbound.on_commit):
+    users = UnitUsersFile(Path(context.home))
+    for copy in (partial(save_platform_name, context.installation), outbound.on_commit, users.on_commit):
         copy(controller.state, {PLATFORM_KEY})
         controller.on_commit.append(copy)
 

@@ -30,6 +30,7 @@ from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSe
 from confluent_kafka.serialization import MessageField, SerializationContext, SerializationError
 
 from headworks.errors import Refused, Unavailable
+from headworks.foundation.local_users import LocalUsers
 from headworks.records.typed_records import declared_types
 from headworks.schema_registry.server import BODY_BYTES_MAX, serve
 from headworks.schema_registry.topic import StoredRegistry
@@ -54,7 +55,10 @@ class Registered:
         self.stored.open()
         self.url = f"http://127.0.0.1:{(port := free_port())}"
         self._stop = threading.Event()
-        serving = serve(socket.create_server(("127.0.0.1", port)), self.stored, asyncio.to_thread(self._stop.wait))
+        users = LocalUsers(Path("/"), (), "{}")
+        serving = serve(
+            socket.create_server(("127.0.0.1", port)), self.stored, users, asyncio.to_thread(self._stop.wait)
+        )
         self._thread = threading.Thread(target=asyncio.run, args=[serving])
         self._thread.start()
         self.client = SchemaRegistryClient({"url": self.url})

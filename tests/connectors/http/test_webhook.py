@@ -118,6 +118,16 @@ def test_get_uploads_need_a_token_if_they_come_from_a_browser(monkeypatch: pytes
     assert not records
 
 
+@pytest.mark.parametrize("method", ["GET", "POST"])
+def test_parameters_that_are_named_like_passwords_are_not_stored(monkeypatch: pytest.MonkeyPatch, method: str) -> None:
+    query = "ID=st1&PASSWORD=stationpw99&key=k&api%5Fkey=stationpw99&pass=stationpw99&tempf=70"
+    with webhook("webhook:/in?methods=GET,POST", monkeypatch) as (send, records):
+        assert send(f"/in?{query}", b"{}" if method == "POST" else b"", method) == 200
+    (record,) = records
+    assert dict(record.headers)["http.query"] == b"ID=st1&key=k&tempf=70"
+    assert b"stationpw99" not in (record.value or b"")
+
+
 def test_gzip_is_decoded_within_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     bodies = (gzip.compress(b"1\n") + gzip.compress(b"2"), gzip.compress(b"3")[:-4], b"4", gzip.compress(bytes(9**8)))
     with webhook("webhook:/", monkeypatch) as (send, records):

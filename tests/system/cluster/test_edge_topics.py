@@ -182,8 +182,10 @@ def test_other_users_of_another_machine_log_in_as_users_of_the_storing_node() ->
 
         check()
         first.up(f"broker: {{{USERS}}}\n{ORDERS}")
+        edge.write(f"shared_topics: '*'{SLEEPER}")
+        edge.hw("up", str(edge.folder), "-d").good()
         wait_for(lambda: as_nobody(lambda: is_answered(address)), "guests to be let in")
-        edge.write(f"broker: {{local_login: true, {USERS}}}{SLEEPER}")
+        edge.write(f"shared_topics: '*'\nbroker: {{local_login: true, {USERS}}}{SLEEPER}")
         edge.hw("up", str(edge.folder), "-d").good()
         check()
         assert "no effect except for `local_login`: first stores the topics, so its settings apply" in " ".join(

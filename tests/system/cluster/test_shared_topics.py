@@ -15,7 +15,7 @@ from confluent_kafka import Consumer, Producer
 from headworks.client import Client
 from headworks.exit_codes import Exit
 from headworks.streams.client.connect import connect
-from support.cli import Site
+from support.cli import SLEEPER, Site
 from support.machines import machines, power_off
 from support.node_topics import WRITER, given, is_reading, lines, values
 from support.waiting import TIMEOUT_S, wait_for
@@ -53,7 +53,7 @@ def nodes() -> Iterator[list[Site]]:
         assert not (first.home / "runtime/broker/pid").exists() and not (edge.home / "runtime/link").exists()
         (edge.folder / "writer.py").write_text(WRITER)
         (edge.folder / "level.json").write_text(json.dumps({"type": "object", "required": ["level"]}))
-        edge.write(EDGE)
+        edge.write(f"shared_topics: '*'{EDGE}")
         edge.hw("up", str(edge.folder), "-d").good()
         wait_for(lambda: is_reading(first, "trigger.main/counter"), "the trigger")
         yield cluster
@@ -165,8 +165,9 @@ def as_guest(machine: Site) -> str:
 @pytest.mark.skipif(os.getuid() != 0, reason="needs root: becoming another user")
 def test_a_node_that_closes_its_topics_to_other_users_keeps_them_out(nodes: list[Site]) -> None:
     edge = nodes[1]
-    assert "levels" in as_guest(edge)
-    edge.write(f"shared_topics: []{EDGE}")
+    nodes[0].up(f"shared_topics: '*'{SLEEPER}")
+    wait_for(lambda: "levels" in as_guest(edge), "the shared topics")
+    edge.write(EDGE)
     edge.hw("apply", str(edge.folder)).good()
     wait_for(lambda: as_guest(edge) == "b''\n", "the refusal")
     assert values(edge, "levels")

@@ -29,7 +29,7 @@ pytestmark = [pytest.mark.ordered, pytest.mark.skipif(os.getuid() != 0, reason="
 def here() -> Iterator[Site]:
     with site() as test_site:
         test_site.root.chmod(0o711)  # as a home below /home may be
-        test_site.up(PLATFORM)
+        test_site.up(f"shared_topics: '*'\n{PLATFORM}")
         test_site.hw("store", "put", "/user/key", "hunter2").good()
         test_site.hw("topic", "produce", "orders", "hunter2").good()
         session = Terminal(test_site, "session", "-c", "password = hunter2", "--for", "300s")
@@ -86,7 +86,7 @@ def test_a_unit_without_topics_gives_its_user_no_access() -> None:
     with site() as here:
         here.root.chmod(0o711)
         for uses_topics, outcome in (("true", "read"), ("false", "Denied")):
-            here.up(f"shared_topics: []\ntopics: {{orders: {{}}}}\n{unit.format(uses_topics)}")
+            here.up(f"topics: {{orders: {{}}}}\n{unit.format(uses_topics)}")
             here.hw("topic", "produce", "orders", "1").good()
             address = here.hw("status", "--json").json["bootstrap"]
             look = partial(as_nobody, partial(seen, address, ["orders"]))

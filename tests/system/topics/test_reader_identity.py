@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import sys
 import time
 from collections.abc import Callable
@@ -139,7 +138,7 @@ def attempts(address: str) -> dict[str, Any]:
 @pytest.mark.skipif(os.getuid() != 0, reason="needs root: becoming another user")
 def test_another_user_reads_and_writes_but_administers_nothing() -> None:
     with site() as test_site:
-        address = started(test_site)
+        address = started(test_site, "shared_topics: '*'\n")
         result = as_nobody(partial(attempts, address))
         allowed = {name for name, kind in result["outcomes"].items() if kind != "Denied"}
         assert allowed == {"produce", "create", "own group", "own transaction"}, result
@@ -151,9 +150,7 @@ def test_another_user_reads_and_writes_but_administers_nothing() -> None:
 @pytest.mark.skipif(os.getuid() != 0, reason="needs root: becoming another user")
 def test_another_user_is_kept_out_of_a_new_platform() -> None:
     with site() as test_site:
-        test_site.hw("init", str(test_site.root / "new")).good()
-        (line,) = re.findall(r"^shared_topics:.*", (test_site.root / "new/platform.yaml").read_text(), re.MULTILINE)
-        address = started(test_site, line)
+        address = started(test_site)
 
         def visible() -> list[list[str]]:
             with EmbeddedClient(address, 5.0) as client:

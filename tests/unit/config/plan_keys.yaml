@@ -8,7 +8,7 @@
   at: ""
   set:
     {platform: other, zone: Europe/Berlin, vars: {v: b}, env: {A: b}, env_file: a.env, include: more.yaml, pools: {p: 2},
-     shared_topics: [], apps_directory: /srv/apps, disk_limit: 50GB, commit_interval: 7s, classes: {c: {nice: 2}},
+     shared_topics: [a], apps_directory: /srv/apps, disk_limit: 50GB, commit_interval: 7s, classes: {c: {nice: 2}},
      shifts: {day: "06:00"}}
   as: {vars: command, include: services.more, commit_interval: to, classes: nice}
 - {section: Engines, at: engines, set: {streams: "kafka://k:9092", store: "postgresql://u@db/s", values: "redis://r:6379"}}
@@ -66,7 +66,7 @@
   at: console.proxy
   file: {console: {listen: "127.0.0.1:8000", url: "https://a.example/"}}
   with: {addresses: 10.0.0.1}
-  set: {addresses: 10.0.0.2, user_header: X-U, groups_header: X-G, operators: ann}
+  set: {addresses: 10.0.0.2, user_header: X-U, groups_header: X-G, operators: ann, allow_users: nginx}
 - {section: Dashboard, at: dashboards.d, with: {topic: t, panels: [{value: c}]}, set: {title: T, topic: u, period: 6h}}
 - {section: DashboardPanel, at: dashboards.d.panels.0, with: {topic: t, value: c}, set: {value: d, topic: u, key: k, title: T, unit: K, labels: a=b, decimals: 0, words: [a, b]}}
 - {section: DashboardPanel, at: dashboards.d.panels.0, with: {topic: t, trend: c}, set: {trend: d, compare: [{field: e}], node: n, lane: 2, overlay: day}}

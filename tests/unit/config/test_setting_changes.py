@@ -97,7 +97,7 @@ def test_known_secrets_are_hidden_under_any_name(tmp_path: Path) -> None:
             "",
             "protection",
         ),
-        ("%s", "shared_topics: []", "", "protection"),
+        ("%s", "", "shared_topics: '*'", "protection"),
         ("%s", "", "health: {enabled: false}", "protection"),
         ("console: {listen: '%s:8000'}", "127.0.0.1", "0.0.0.0", "protection"),
         ("console: {%s}", "https: ops.example.com", "", "protection"),

@@ -1,6 +1,8 @@
 """The hosts that the console accepts, and the roles of users behind a proxy."""
 
 import asyncio
+import socket
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -11,6 +13,7 @@ from headworks.console.authentication import Visitors
 from headworks.console.guard import OwnHosts
 from headworks.console.settings import Proxy, Settings
 from headworks.errors import Denied
+from headworks.foundation.local_users import Caller
 
 
 @pytest.mark.parametrize(
@@ -33,6 +36,17 @@ def test_the_console_recognises_its_own_host_names(listens: str, host: str, is_o
     assert (host in OwnHosts(Settings(url="https://ops.example.com/plant-7/"), listens, 8470)) is is_own
 
 
+@pytest.fixture
+def own_state() -> Iterator[dict[str, Caller]]:
+    """The state of a connection from this user."""
+    with (
+        socket.create_server(("127.0.0.1", 0)) as server,
+        socket.create_connection(server.getsockname()),
+        server.accept()[0] as accepted,
+    ):
+        yield {"caller": Caller(accepted)}
+
+
 @pytest.mark.parametrize(
     ("user", "groups", "role"),
     [
@@ -42,10 +56,12 @@ def test_the_console_recognises_its_own_host_names(listens: str, host: str, is_o
         ("jürgen", "ops", "operator"),
     ],
 )
-def test_proxy_users_are_viewers_unless_listed(tmp_path: Path, user: str, groups: str, role: str) -> None:
+def test_proxy_users_are_viewers_unless_listed(
+    tmp_path: Path, user: str, groups: str, role: str, own_state: dict[str, Caller]
+) -> None:
     visitors = Visitors(Client(tmp_path), Settings(proxy=Proxy(("127.0.0.1",), operators=("alice", "ops"))))
     headers = [(b"x-forwarded-user", user.encode()), (b"x-forwarded-groups", groups.encode())]
-    http = Request({"type": "http", "headers": headers, "client": ("127.0.0.1", 40000)})
+    http = Request({"type": "http", "headers": headers, "client": ("127.0.0.1", 40000), "state": own_state})
     assert asyncio.run(visitors.authenticate(http))[:2] == (user, role)
 
 
@@ -58,11 +74,22 @@ def test_proxy_headers_from_other_addresses_are_ignored(tmp_path: Path, client: 
 
 
 @pytest.mark.parametrize(("named", "seen"), [("127.0.0.1", "::ffff:127.0.0.1"), ("0:0:0:0:0:0:0:1", "::1")])
-def test_the_proxy_address_is_matched_in_any_notation(tmp_path: Path, named: str, seen: str) -> None:
+def test_the_proxy_address_is_matched_in_any_notation(
+    tmp_path: Path, named: str, seen: str, own_state: dict[str, Caller]
+) -> None:
     visitors = Visitors(Client(tmp_path), Settings(proxy=Proxy((named,))))
-    http = Request({"type": "http", "headers": [(b"x-forwarded-user", "jürgen".encode())], "client": (seen, 40000)})
+    http = Request(
+        {
+            "type": "http",
+            "headers": [(b"x-forwarded-user", "jürgen".encode())],
+            "client": (seen, 40000),
+            "state": own_state,
+        }
+    )
     assert asyncio.run(visitors.authenticate(http)).name == "jürgen"
-    http = Request({"type": "http", "headers": [(b"x-forwarded-user", b"j\xfcrgen")], "client": (seen, 40000)})
+    http = Request(
+        {"type": "http", "headers": [(b"x-forwarded-user", b"j\xfcrgen")], "client": (seen, 40000), "state": own_state}
+    )
     assert asyncio.run(visitors.authenticate(http)).name == r"j\xfcrgen"
 
 

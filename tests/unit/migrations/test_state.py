@@ -23,7 +23,7 @@ from headworks.foundation import files
 from headworks.home import Layout
 from headworks.migrations.copied_queries import copy_conditions
 from headworks.migrations.notes import notes
-from headworks.migrations.older_command import check_queries
+from headworks.migrations.older_command import current_request
 from headworks.migrations.specs import expanded_query
 from headworks.migrations.state import ConvertedState
 from headworks.migrations.store_tables import migrate_tables
@@ -394,10 +394,20 @@ def test_a_cluster_store_opens_with_the_options_that_an_earlier_release_stored()
     ],
 )
 def test_the_previous_command_cannot_change_a_division_unannounced(spec: Any) -> None:
-    check_queries(encoded(spec, edition=2))
-    check_queries(encoded([stage_unit("select a // 2, a / 2.0 from records"), PlatformSpec("p", {})]))
+    current_request(encoded(spec, edition=2))
+    current_request(encoded([stage_unit("select a // 2, a / 2.0 from records"), PlatformSpec("p", {})]))
     with pytest.raises(Refused, match="too old"):
-        check_queries(encoded(spec))
+        current_request(encoded(spec))
+
+
+@pytest.mark.parametrize(("stored", "shared"), [(("*",), ()), (("*", "logs"), ("*", "logs")), (("a",), ("a",))])
+def test_the_former_default_no_longer_shares_topics(tmp_path: Path, stored: Any, shared: Any) -> None:
+    converted = ConvertedState(tmp_path, entries(edition=2, shared_topics=stored))
+    assert converted.state.spec is not None and converted.state.spec.shared_topics == shared
+    assert converted.closes_topics == (stored != shared)
+    spec = PlatformSpec("p", {}, shared_topics=stored)
+    assert msgspec.json.decode(current_request(encoded(spec, 2)), type=PlatformSpec).shared_topics == shared
+    assert msgspec.json.decode(current_request(msgspec.json.encode(spec)), type=PlatformSpec) == spec
 
 
 def test_an_edit_of_a_file_that_was_copied_into_its_query_is_reported(tmp_path: Path) -> None:

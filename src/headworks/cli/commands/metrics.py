@@ -16,12 +16,21 @@ from headworks.cli.context import CliContext, print_lines
 from headworks.cli.declaration import declare
 from headworks.cli.options import home_option
 from headworks.client import Client
-from headworks.errors import Error, Refused, from_dict
+from headworks.errors import Denied, Error, Refused, from_dict
+from headworks.foundation.local_users import ALLOW_VARIABLE, Caller, LocalUsers, listed_users
 
 TEXT = "text/plain; version=0.0.4; charset=utf-8"
 READ_TIMEOUT_S = 5.0  # Prometheus's default scrape timeout is 10 s
 REQUEST_TIMEOUT_S = 10.0  # for a client to send its request
 PATHS = ("/", "/metrics")
+
+allow_users_option = click.option(
+    "--allow-users",
+    metavar="USERS",
+    envvar=ALLOW_VARIABLE,
+    default="",
+    help="Local users to admit besides root, the platform's user and those of units, separated by commas, or `*`.",
+)
 
 
 @declare(role="admin", recorded=None, server_parameters=("listen",))
@@ -31,21 +40,27 @@ PATHS = ("/", "/metrics")
     metavar="HOST:PORT",
     help="Serve metrics on this address, such as 127.0.0.1:9464, until interrupted.",
 )
+@allow_users_option
 @home_option
 @click.pass_obj
-def metrics(cli: CliContext, listen: str | None) -> None:
+def metrics(cli: CliContext, listen: str | None, allow_users: str) -> None:
     """Print platform and machine metrics in Prometheus format."""
     if listen is None:
         print_lines(read(cli.client()).splitlines())
         return
     host, port = address(listen)
     try:
-        server = MetricsServer((host, port), cli.client(read_s=READ_TIMEOUT_S).at_once())
+        server = MetricsServer((host, port), cli.client(read_s=READ_TIMEOUT_S).at_once(), local_users(cli, allow_users))
     except OSError as error:
         raise Refused(f"cannot listen on {listen}: {error.strerror}", hint="specify a free local port") from None
     with server:
         cli.message(f"serving metrics at http://{listen}/metrics")
         server.serve_forever()
+
+
+def local_users(cli: CliContext, allow_users: str) -> LocalUsers:
+    """The users that a command with `--allow-users` admits."""
+    return LocalUsers(cli.home, listed_users(allow_users), "`--allow-users '{}'` to the server's command")
 
 
 def address(text: str) -> tuple[str, int]:
@@ -69,8 +84,9 @@ class MetricsServer(ThreadingHTTPServer):
 
     daemon_threads = True
 
-    def __init__(self, address: tuple[str, int], client: Client) -> None:
+    def __init__(self, address: tuple[str, int], client: Client, users: LocalUsers) -> None:
         self.client = client
+        self.users = users
         if ":" in address[0]:
             self.address_family = socket.AF_INET6
         super().__init__(address, Handler)
@@ -88,7 +104,10 @@ class Handler(BaseHTTPRequestHandler):
             self._respond(HTTPStatus.NOT_FOUND, "the metrics are at /metrics\n")
             return
         try:
+            self.server.users.check(Caller(self.connection))
             self._respond(HTTPStatus.OK, read(self.server.client))
+        except Denied as error:
+            self._respond(HTTPStatus.FORBIDDEN, f"{error.message}; {error.hint}\n")
         except Error as error:
             self._respond(HTTPStatus.SERVICE_UNAVAILABLE, f"{error}\n")
 

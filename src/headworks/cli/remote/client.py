@@ -21,6 +21,8 @@ from headworks.native import terminals
 from headworks.native.paths import split_command
 lazy from headworks.cli.remote.backup_download import download_backup, file_position
 lazy from headworks.cli.remote.checkout import LocalFiles
+lazy from headworks.foundation.local_users import ROOT, owner
+lazy from headworks.native.accounts import real_uid
 
 PROGRAM = 'env PATH="$PATH:$HOME/.local/bin:/usr/local/bin" hw'  # a non-interactive shell reads no profile
 SSH_OPTIONS = ("-T", "-oServerAliveInterval=15", "-oRemoteCommand=none", "-oClearAllForwardings=yes")
@@ -195,9 +197,10 @@ class _ClientSession:
         return int(listener.getsockname()[1])
 
     def _accept(self, listener: socket.socket) -> None:
+        """On the server, the tunnel belongs to the platform's user, so other users of this machine cannot share it."""
         for number in count(protocol.FIRST_TUNNEL):
             connection, _ = listener.accept()
-            if channel := self._link.open_channel(number):
+            if owner(connection) in (ROOT, real_uid()) and (channel := self._link.open_channel(number)):
                 self._link.send_message(tunnel=number)
                 in_thread(protocol.splice, channel, connection)
             else:

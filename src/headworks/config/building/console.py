@@ -75,7 +75,13 @@ def _proxy(declared: Declared, settings: Proxy | None) -> ProxySpec | None:
         if "," in name and "=" not in name:  # `cn=alice,ou=ops` is a single name
             hint = f"write a list: [{name}]"
             declared.warn(("console", "proxy", "operators", number), f"`{name}` is treated as a single name", hint)
-    return ProxySpec(tuple(settings.addresses), settings.user_header, settings.groups_header, tuple(settings.operators))
+    return ProxySpec(
+        tuple(settings.addresses),
+        settings.user_header,
+        settings.groups_header,
+        tuple(settings.operators),
+        tuple(settings.allow_users),
+    )
 
 
 def _ip(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:

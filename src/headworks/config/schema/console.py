@@ -16,6 +16,11 @@ class Proxy(Section):
     addresses: Annotated[list[Constant], one_or_many] = Field(
         description="IP addresses of the proxy. The user header is trusted only in requests from these addresses."
     )
+    allow_users: Annotated[list[Constant], one_or_many] = Field(
+        default=[],
+        description="For a proxy on this machine, the user that it runs as, such as `www-data`, or `*` for any. Root, "
+        "the platform's user and the users of units are always trusted.",
+    )
     user_header: Constant = Field(
         default="X-Forwarded-User",
         description="Header that contains the user name. The proxy must set it on every request.",

@@ -191,9 +191,9 @@ class Platform(ConfigFile):
         default={}, description="Up to 100 tables of totals per shift, day or month."
     )
     shared_topics: Annotated[list[Text], one_or_many] = Field(
-        default=["*"],
+        default=[],
         description="Topics of the embedded broker that other local users may access. `*` matches all topics except "
-        "built-in ones such as `logs` and `events`, which must be listed by name.",
+        "built-in ones such as `logs` and `events`, which must be listed by name. Default: none.",
     )
     broker: Broker | None = Field(
         default=None,

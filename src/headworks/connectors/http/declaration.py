@@ -174,6 +174,8 @@ def _validate_webhook(address: Address) -> Problem | None:
     options = address.options
     if "signature" in options and "GET" in options.get("methods", ""):
         return Problem("a signature does not cover the query of a GET request", "use a `token` instead")
+    if "allow_users" in options and options.keys() & {"token", "secret"}:
+        return Problem("`allow_users` has no effect with a token or signature, which every sender needs", "remove it")
     for name in options.get("headers", "").lower().split(","):
         if name in ("authorization", "cookie", options.get("header", "-").lower()) or name.startswith("hw-"):
             return Problem(f"the header `{name}` cannot be stored", "it is reserved, or contains credentials")
@@ -215,6 +217,10 @@ _WEBHOOK_OPTIONS: dict[str, OptionCheck] = {
         "`github` verifies `X-Hub-Signature-256`. `stripe` verifies `Stripe-Signature`, which may be five minutes old",
     ),
     "secret": Option(_matching(r"(?s).+", "`secret` is empty"), "The key of the signature"),
+    "allow_users": Option(
+        _matching(r"[^\s,]+(,[^\s,]+)*", "invalid list of users", "write `allow_users=telegraf,1001`"),
+        "Further local users who may send to a webhook without `token` or `signature`, separated by commas, or `*`",
+    ),
     "headers": Option(
         _matching(
             f"{_HEADER.pattern}(,{_HEADER.pattern}){{0,{HEADERS_MAX - 1}}}",

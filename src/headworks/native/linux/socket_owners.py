@@ -1,6 +1,7 @@
 """Looks up a single connection with sock_diag(7).
 
-After the peer closes its socket, the kernel still lists the connection, but with owner root and inode 0.
+After the peer closes its socket, the kernel still lists the connection, but with owner root and inode 0. If there is
+no such connection, it returns any listener on the peer's port instead, although the peer may be another machine.
 """
 
 import socket
@@ -10,10 +11,11 @@ import sys
 assert sys.platform == "linux"
 
 NETLINK_SOCK_DIAG, SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST = 4, 20, 1
-ALL_STATES = 0xFFFFFFFF
+ALL_STATES, LISTENING = 0xFFFFFFFF, 10
 _HEAD = struct.Struct("=IHHII")  # nlmsghdr: size, kind, flags, number, sender
 _REQUEST = struct.Struct("=BBBxI2s2s16s16sIII")  # inet_diag_req_v2
 _OWNER = struct.Struct("=II")  # the last fields of the inet_diag_msg response: uid and inode
+_STATE_AT = _HEAD.size + 1
 _OWNER_AT = _HEAD.size + 4 + 48 + 12  # after state, addresses, timers and queues
 End = tuple[str, int]
 
@@ -30,4 +32,4 @@ def owner_of(family: int, peer: End, local: End) -> int | None:
     if _HEAD.unpack_from(reply)[1] != SOCK_DIAG_BY_FAMILY:  # an error: no such local socket, or no kernel module
         raise OSError("the kernel returned no information about this connection")
     uid, inode = _OWNER.unpack_from(reply, _OWNER_AT)
-    return int(uid) if inode else None
+    return int(uid) if inode and reply[_STATE_AT] != LISTENING else None

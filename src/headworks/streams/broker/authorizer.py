@@ -1,14 +1,14 @@
 """Decides which topics are accessible to *guests*: clients of other OS users or on other machines.
 
 Internal topics hold unit output, store entries and session variables, so a guest sees one only if `shared_topics:` in
-platform.yaml names it. Other topics must match a pattern in that list, by default `*`. The system process writes the
-list to `runtime/broker/shared`, along with the UIDs of units that set `user:`, which may use all topics except internal
-ones.
+platform.yaml names it. Other topics must match a pattern in that list, which is empty by default. The system process
+writes the list to `runtime/broker/shared`, along with the UIDs of units that set `user:`, which may use all topics
+except internal ones.
 
 Guests are authorized like accounts (`user_permissions.py`), so they cannot administer anything or use the groups of
 units. TLS clients must always log in; loopback guests only with `broker: {local_login: true}`.
 
-Read next: `server/peer_user.py` identifies the OS user, and `Log.guard` checks each topic.
+Read next: `foundation/local_users.py` identifies the OS user, and `Log.guard` checks each topic.
 """
 
 import json
@@ -19,6 +19,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from headworks.errors import Refused
+from headworks.foundation.local_users import ROOT
 from headworks.home import Layout
 from headworks.native.accounts import real_uid
 from headworks.streams.access import AccessFile, BrokerUser, ChangingFile, Guest
@@ -27,7 +28,6 @@ from headworks.streams.log.log import Guard
 from headworks.streams.protocol.api import ApiVersions
 from headworks.streams.protocol.login import SaslAuthenticate, SaslHandshake
 
-ROOT = 0
 BEFORE_LOGIN = {ApiVersions, SaslAuthenticate, SaslHandshake}
 
 
@@ -37,7 +37,7 @@ class Authorizer:
     def __init__(self, home: Path, is_reserved: Callable[[str], bool] = lambda _name: False) -> None:
         self._file = ChangingFile(home / Layout.BROKER_GUESTS)
         self.access = AccessFile(home)
-        self._guest = Guest({}, ("*",), ("*",), is_reserved=is_reserved)
+        self._guest = Guest({}, (), (), is_reserved=is_reserved)
         self._trusted_uids = {ROOT, real_uid()}
         self._unit_users = frozenset[int]()
 

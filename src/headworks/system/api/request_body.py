@@ -13,7 +13,7 @@ from headworks.system.api.access.caller import grant_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http
 from headworks.system.unit_data.unit_data import CallingRun
-lazy from headworks.migrations.older_command import check_queries
+lazy from headworks.migrations.older_command import current_request
 
 BODY_BYTES_MAX = 32 << 20
 BODY_S_MAX = 30.0
@@ -45,7 +45,7 @@ async def specs_of[T](http: Http, shape: type[T], bytes_max: int) -> T:
     data = await content(http, bytes_max)
     body = read_as(shape, data)
     if b'"edition"' in data:
-        await asyncio.to_thread(check_queries, data)
+        return read_as(shape, await asyncio.to_thread(current_request, data))
     return body
 
 

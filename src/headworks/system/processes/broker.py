@@ -11,7 +11,6 @@ Read next: `own_process.py` (supervision), `headworks/streams/__main__.py` (the 
 import asyncio
 import time
 from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 from typing import Protocol
 
@@ -20,17 +19,18 @@ import msgspec
 from headworks.config.cluster_connection import broker_endpoint
 from headworks.errors import Conflict
 from headworks.foundation import disk_reserve
+from headworks.foundation.local_users import uids_of
 from headworks.home import Layout
 from headworks.host import installed_code
 from headworks.host.port_owners import ForeignListener
 from headworks.model.specs import PlatformSpec
-from headworks.native.accounts import account_named
 from headworks.nodes import topic_location
 from headworks.nodes.topic_location import TopicLocation
 from headworks.streams.access import OTHER_NODE
 from headworks.streams.address import bootstrap_of
 from headworks.streams.broker.problem_reports import rejected_clients
 from headworks.streams.kafka.connection import ClusterConnection
+from headworks.system.access.unit_users import unit_users
 from headworks.system.boot.connection import BootConnection
 from headworks.system.loop.controller import Controller
 from headworks.system.processes.broker_access import AccessWriter
@@ -82,7 +82,7 @@ class Broker:
 
     @property
     def _platform(self) -> PlatformSpec:
-        return self.controller.state.spec or PlatformSpec("", {})
+        return self.controller.state.spec or PlatformSpec("", {}, shared_topics=())
 
     @property
     def engine(self) -> str:
@@ -223,12 +223,8 @@ class Broker:
         )
 
     def unit_users(self) -> list[int]:
-        """The users of units that have a `user:` and use topics. Recipes often run as `nobody`, which others share."""
-        users = []
-        for name in sorted({unit.user for unit in self._platform.units.values() if unit.user and unit.uses_topics}):
-            with suppress(KeyError):  # a unit with an unknown user does not start either
-                users.append(account_named(name).pw_uid)
-        return users
+        """The UIDs of the units that may use all topics."""
+        return list(uids_of(unit_users(self._platform)))
 
     @property
     def is_closed_to_guests(self) -> bool:

@@ -9,7 +9,7 @@ while the system process is down. The shell replaces itself with the program, wh
 _SCRIPT = """
 copy() { ( (trap '' HUP INT QUIT TERM USR1 USR2; PATH=/usr/bin:/bin; exec tee -a -- "$1" <"$2") & ); }
 start() {
-    command -p mkdir -p -- "${1%/*}/" && true >>"$1" || exit
+    (umask "$3" && command -p mkdir -p -- "${1%/*}/" && true >>"$1") || exit
     set -- "$1" "$2" "$(command -p mktemp -d)"
     [ -n "$3" ] && command -p mkfifo "$3/out" "$3/err" || exit
     copy "$1" "$3/out"
@@ -21,12 +21,15 @@ start() {
     fi
     command -p rm -r "$3"
 }
-start "$1" "$2"
-shift 2
+start "$1" "$2" "$3"
+shift 3
 exec "$@"
 """
 
 
-def copying_prefix(path: str, stderr: str) -> list[str]:
-    """The command prefix that appends the output to an absolute path. `stderr` is the unit's setting."""
-    return ["/bin/sh", "-c", _SCRIPT, "logs.file", path, stderr]
+def copying_prefix(path: str, stderr: str, umask: int) -> list[str]:
+    """The command prefix that appends the output to an absolute path. `stderr` is the unit's setting.
+
+    `umask` applies to a new file and its directories, but not to the program.
+    """
+    return ["/bin/sh", "-c", _SCRIPT, "logs.file", path, stderr, f"{umask:03o}"]

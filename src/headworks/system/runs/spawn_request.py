@@ -28,6 +28,7 @@ from headworks.config.run_environment import Account, Launch, RunFacts, expand_u
 from headworks.config.secret_history import secret_history
 from headworks.errors import Refused, Unavailable
 from headworks.foundation import files
+from headworks.foundation.local_users import ALLOW_VARIABLE
 from headworks.home import Layout
 from headworks.host import secret_fingerprints
 from headworks.host.containers.podman import Podman
@@ -49,6 +50,7 @@ lazy from headworks.host import terminal_relay
 
 SECRET_BYTES = 32
 MACHINE_PYTHON = "/usr/bin/python3"
+PRIVATE_UMASK = 0o077
 ACCOUNT_TTL_S = 10.0  # how long this process's account is cached
 
 
@@ -195,6 +197,8 @@ def expand(
         account=_account(spec, run),
     )
     launch = expand_unit(spec, facts)
+    if (service := platform.service_of(spec)) and service.user and service.user != spec.user:
+        launch.env.setdefault(ALLOW_VARIABLE, service.user)  # a companion, such as an exporter, admits its service
     if spec.container is not None and launch.stop_command:
         return replace(launch, stop_command=Podman(installation.home).exec_command(run, launch.stop_command))
     return launch
@@ -253,13 +257,13 @@ def initial_request(installation: Installation, spec: UnitSpec, launch: Launch, 
     return SpawnRequest(
         run=run,
         dir=str(installation.directory_of(run)),
-        argv=[*copying_prefix(launch.log_file, spec.stderr), *argv] if launch.log_file else argv,
+        argv=[*copying_prefix(launch.log_file, spec.stderr, _file_umask(spec)), *argv] if launch.log_file else argv,
         cwd=launch.directory,
         env=dict(launch.env),
         stdin=spec.stdin,
         user=spec.user,
         group=spec.group,
-        umask=spec.umask,
+        umask=_umask(spec),
         limits=dict(spec.limits),
         nice=spec.nice,
         cpus=spec.cpus,
@@ -269,6 +273,16 @@ def initial_request(installation: Installation, spec: UnitSpec, launch: Launch, 
         kind=spec.kind,
         rerun_safe=spec.rerun_safe,
     )
+
+
+def _file_umask(spec: UnitSpec) -> int:
+    """The files that Headworks writes for a unit are private, unless it has a `umask`."""
+    return PRIVATE_UMASK if spec.umask is None else spec.umask
+
+
+def _umask(spec: UnitSpec) -> int | None:
+    """A stage's umask covers every connector, and its worker inherits it. Other programs keep that of the platform."""
+    return _file_umask(spec) if spec.stage is not None and not IS_WINDOWS else spec.umask
 
 
 def _tty_prefix(user: str | None) -> list[str]:

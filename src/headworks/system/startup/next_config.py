@@ -30,7 +30,7 @@ from headworks.system.context import SystemContext
 from headworks.system.requests import validate
 from headworks.system.requests.new_config import NewConfig, StartupConfig
 from headworks.system.requests.request_chain import apply_request, request_chain
-lazy from headworks.migrations.older_command import check_queries
+lazy from headworks.migrations.older_command import current_request
 
 POLL_INTERVAL_S = 0.005
 WRITTEN_S_MAX = 5.0
@@ -53,7 +53,7 @@ def apply_next_config(context: SystemContext) -> bool:
         content = file.read_bytes()
         body = msgspec.json.decode(content, type=NewConfig)
         if b'"edition"' in content:
-            check_queries(content)
+            body = msgspec.json.decode(current_request(content), type=NewConfig)
         by = body.by or f"uid {os.stat(file).st_uid}"
         chain = request_chain(state, body.parent, body.ttl, body.ancestors)
         request = apply_request(chain, by, context.clock.now().wall)

@@ -17,6 +17,7 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from contextlib import ExitStack
+from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import unquote_plus
 
@@ -25,9 +26,11 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
+from headworks.config.secret_rules import is_credential_name
 from headworks.connectors.http.runtime.json_bodies import FORM, records_in
-from headworks.errors import Refused
-from headworks.foundation.http_server import HttpServer, json_response
+from headworks.errors import Denied, Refused
+from headworks.foundation.http_server import HttpServer, caller_of, json_response
+from headworks.foundation.local_users import LocalUsers, listed_users
 from headworks.host.stage_workers import ADDRESSES_VARIABLE, inherited_listeners
 from headworks.model.stage.positions import Position
 from headworks.native import event_loop
@@ -82,6 +85,9 @@ class WebhookSource(LiveSource):
         super().__init__(route)
         self._address, self._spec = route.source, route.spec
         self._topic = None if route.spec.changes_records else Topics().specs.get(route.target.name)
+        allowed = listed_users(self._address.options.get("allow_users", ""))
+        home = Path(os.environ.get("HEADWORKS_HOME", "/"))
+        self._local_users = LocalUsers(home, allowed, "`allow_users={}` to its address")
         self._server = threading.Thread(target=lambda: event_loop.run(self._serve()), daemon=True)
         self._listeners: list[socket.socket] = []
         self._finished = Future[None]()
@@ -194,21 +200,36 @@ class WebhookSource(LiveSource):
 
     def _validate(self, request: Request) -> None:
         options, headers = self._address.options, request.headers
-        is_from_browser = "origin" in headers or (request.method == "GET" and "sec-fetch-site" in headers)
         if token := options.get("token"):
             scheme, _, bearer = headers.get("authorization", "").partition(" ")
             offered = [request.query_params.get(name, "") for name in self._token_parameters()]
             offered += [headers.get(options.get("header", ""), ""), bearer * (scheme.lower() in ("bearer", "token"))]
             if not any(hmac.compare_digest(text.encode(), token.encode()) for text in offered):
                 raise HTTPException(401, "the token is missing or wrong", {"WWW-Authenticate": "Bearer"})
-        elif is_from_browser and "secret" not in options:  # any web page can send requests to a loopback port
-            raise HTTPException(403, "requests from browsers require a webhook with a token")
+        elif "secret" not in options:
+            self._check_local_sender(request)
         if not self._serves(request):
             raise HTTPException(404, "there is no webhook at this path")
         if request.method not in (methods := options.get("methods", "POST").split(",")):
             raise HTTPException(405, f"use {' or '.join(methods)}", {"Allow": ", ".join(methods)})
         if headers.get("content-encoding", "identity").lower() not in ("identity", "gzip"):
             raise HTTPException(415, "the only supported compression is gzip", {"Accept-Encoding": "gzip"})
+
+    def _check_local_sender(self, request: Request) -> None:
+        """A webhook without a credential listens only on this machine, where any web page can also reach it."""
+        headers = request.headers
+        if "origin" in headers or (request.method == "GET" and "sec-fetch-site" in headers):
+            raise HTTPException(403, "requests from browsers require a webhook with a token")
+        try:
+            self._local_users.check(caller_of(request.scope))
+        except Denied as error:
+            reason = f"{error.message}; give the webhook a `token`, or {error.hint}"
+            if self._serves(request):
+                self._note_denial(reason)
+            raise HTTPException(403, reason) from None
+
+    def _is_credential(self, parameter: str) -> bool:
+        return parameter in self._token_parameters() or is_credential_name(parameter)
 
     def _token_parameters(self) -> set[str]:
         options = self._address.options
@@ -228,9 +249,9 @@ class WebhookSource(LiveSource):
             problem := signature_problem(options["signature"], options["secret"], request.headers, body, time.time())
         ):
             raise HTTPException(401, problem)
-        hidden, pairs = self._token_parameters(), request.scope["query_string"].split(b"&")
+        pairs = request.scope["query_string"].split(b"&")
         query = b"&".join(
-            pair for pair in pairs if unquote_plus(pair.partition(b"=")[0].decode("latin-1")) not in hidden
+            pair for pair in pairs if not self._is_credential(unquote_plus(pair.partition(b"=")[0].decode("latin-1")))
         )
         if request.method == "GET":
             body, content_type = query, FORM
