@@ -9,7 +9,7 @@ The system process runs these when it opens a home, which includes a restored on
     copied_queries.py  the queries that were in files
     app_files.py       the files of a stored release, in memory, when it is loaded again
     older_command.py   the specs that the previous release's `hw` sends
-    notes.py           what an update changes for a platform
+    notes.py           what an update changes for a platform, with default_notes.py
 
 Archives, topics and positions in other databases are never rewritten, so their readers accept every released format.
 """

@@ -11,6 +11,7 @@ import msgspec
 from headworks.connector_api.stage_ends import has_end, has_live_source
 from headworks.host.releases.folders import AppFolder
 from headworks.migrations.copied_queries import is_copied
+from headworks.migrations.default_notes import default_notes
 from headworks.migrations.state import ConvertedState
 from headworks.model.releases.releases import OF_FILES
 from headworks.model.specs import UnitSpec
@@ -84,6 +85,9 @@ def notes(converted: ConvertedState) -> Iterator[tuple[list[str], str]]:
     lists = [stage.full_name for stage in stages if _reads_list(stage)]
     if lists and (users := [name for name, unit in platform.units.items() if _matches_summary(unit, lists)]):
         yield users, "failed devices no longer raise `stage-warning:UNIT`. Match `device:UNIT:…` and `gateway:UNIT:…`."
+    yield from default_notes(converted.home, platform)
+    if converted.closes_topics and (platform.topics or any(unit.stage for unit in platform.units.values())):
+        yield [], "topics are closed to other local users. List those that they need in `shared_topics`, and apply it."
     if converted.is_version_1:
         yield [], f"queries, `--from` and exports use the time zone {platform.zone}."
     for release in converted.state.releases.values():

@@ -116,7 +116,7 @@ def _check_address(declared: Declared, address: str) -> None:
     elif not is_loopback(host.rpartition(":")[0].strip("[]")):
         declared.warn(
             KEY_PATH,
-            "this listener has no authentication, so any program that can reach it can use all topics",
+            "this listener has no authentication, so any program that can reach it can use the `shared_topics`",
             "use 127.0.0.1, and serve remote clients with TLS and passwords through `broker: {listen: …}`",
         )
 

@@ -94,6 +94,7 @@ def _sending_task(report: ReportSpec, period: str, shifts: Sequence[ShiftSpec]) 
         "trigger": [{"cron": expression, **policy} for expression in _period_ends(report, period, shifts)],
         "retries": str(SEND_RETRIES),
         "rerun_safe": "true",
+        "uses_topics": "true",
     }
 
 

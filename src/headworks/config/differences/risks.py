@@ -197,7 +197,8 @@ _RULES = (
     _Rule(rf"(console|broker|sql)\.listen|{_PROXY}listen\.host", _is_exposed, "protection",
           "is open to other machines"),
     _Rule(
-        rf"shared_topics|broker\.users\..+\.(read|write|groups)|console\.(frames|proxy\.(addresses|operators))"
+        rf"shared_topics|broker\.users\..+\.(read|write|groups)"
+        rf"|console\.(frames|proxy\.(addresses|operators|allow_users))"
         rf"|{_UNIT}access\.(read|write|services)",
         _gains_items, "protection", "widens access",
     ),

@@ -356,7 +356,11 @@ class Unit(Section):
     stop: Stop = Field(default=Stop.defaults(), description="Stop signal, stop command and grace period.")
     user: Constant | None = Field(default=None, description="User to run as. Requires the platform to run as root.")
     group: Constant | None = Field(default=None, description="Group to run as. Default: the primary group of `user`.")
-    umask: Umask | None = Field(default=None, description="File mode creation mask, in octal.")
+    umask: Umask | None = Field(
+        default=None,
+        description="File mode creation mask, in octal. Default: `077` for a stage and for `logs.file`, otherwise the "
+        "platform's.",
+    )
     limits: UnitLimits = Field(
         default=UnitLimits.defaults(), description="Limits for memory, CPUs, processes, open files and more."
     )
