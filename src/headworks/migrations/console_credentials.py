@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from headworks.foundation import files
 from headworks.foundation.redact import digest_of
 from headworks.home import Layout
-from headworks.host.grant_files import read_grants, write_grants
+from headworks.host.grant_files import after_restore, read_as_stored, write_grants
 from headworks.model.access.grants import AccessGrant, AccessState, Credential
 
 FILE = f"{Layout.CONSOLE_FOLDER}/access.json"
@@ -43,11 +43,11 @@ def import_console_credentials(home: Path, now: float) -> None:
 
 def grants_after_import(home: Path, now: float) -> AccessState:
     """The result of the import, without writing it."""
-    state = read_grants(home, now)
+    state = read_as_stored(home, now)
     try:
         entries = msgspec.json.decode((home / FILE).read_bytes(), type=list[_Entry])
     except FileNotFoundError:
-        return state
+        return after_restore(home, state)
     except msgspec.DecodeError, UnicodeDecodeError:  # it may have lacked any credential, so none stays valid
         entries = []
     state = _with_entries(state, entries)
@@ -55,7 +55,7 @@ def grants_after_import(home: Path, now: float) -> AccessState:
     governed = {id: grant for id, grant in state.grants.items() if grant.server == state.server}
     unlisted = [record for record in state.credentials.values() if record.grant in governed and record.id not in listed]
     rescoped = [replace(grant, server=state.console_scope) for grant in governed.values()]
-    return state.adding(*rescoped).revoking(unlisted, now)
+    return after_restore(home, state.adding(*rescoped).revoking(unlisted, now))
 
 
 def _with_entries(state: AccessState, entries: list[_Entry]) -> AccessState:

@@ -100,27 +100,32 @@ class AccessState(AccessRecords, frozen=True):
         return AccessRecords(grants, credentials, self.revocations)
 
     def merging(self, offer: AccessRecords, now: float) -> AccessState:
-        """Add another server's records. A suspended grant that it still accepts was not revoked."""
+        """Add another server's records. A suspended grant that it still accepts was not revoked.
+
+        That does not hold for this server's grants of `hw console`, whose revocations no other server must confirm.
+        """
+        confirmed = {id for id, grant in offer.grants.items() if grant.server not in (self.server, self.console_scope)}
         credentials = {id: offered for id, offered in offer.credentials.items() if offered.server != self.server}
         return replace(
             self,
             grants=offer.grants | self.grants,
             credentials=credentials | self.credentials,
             revocations=offer.revocations | self.revocations,
-            suspended=self.suspended.difference(offer.grants),
+            suspended=self.suspended - confirmed,
         ).pruned(now)
 
     def restored(self, restore_id: str) -> AccessState:
-        """Suspend the grants of `hw access` and end their sessions, once for each restore."""
+        """Suspend all grants and end their sessions and login links, once for each restore."""
         if restore_id == self.restore_id:
             return self
-        suspended = frozenset(id for id, grant in self.grants.items() if not grant.server)
         credentials = {
             id: credential
             for id, credential in self.credentials.items()
-            if credential.grant not in suspended or not credential.server
+            if not credential.server or (credential.kind == "token" and self.grants[credential.grant].server)
         }
-        return replace(self, restore_id=restore_id, suspended=suspended, credentials=credentials)
+        used = {credential.grant for credential in credentials.values()}
+        grants = {id: grant for id, grant in self.grants.items() if id in used or not grant.server}
+        return replace(self, restore_id=restore_id, suspended=frozenset(grants), grants=grants, credentials=credentials)
 
     def pruned(self, now: float) -> AccessState:
         """Drop revoked and long-expired records, and grants of `hw console` that have no credential left."""

@@ -90,6 +90,11 @@ class GrantRegistry:
         """The credentials that this server accepts, with their grants."""
         return [match for credential in self.credentials(*kinds) if (match := self.lookup(credential.id))]
 
+    def token_grants(self) -> list[AccessGrant]:
+        """The grants that have a token for this server, including suspended ones."""
+        tokens = (token for token in self.credentials("token") if token.server in ("", self.state.server))
+        return [self.state.grants[token.grant] for token in tokens]
+
     def grants(self) -> list[AccessGrant]:
         """The unexpired grants of all servers, by name."""
         used = {credential.grant for credential in self.credentials()}
@@ -163,7 +168,7 @@ class GrantRegistry:
     def _check_name(self, name: str, noun: str, existing: Sequence[AccessGrant]) -> None:
         if not NAME.fullmatch(name):
             raise Refused(f"cannot use {name!r} as a {noun} name", hint=NAME_HINT, code="bad_name")
-        tokens = [grant.name for grant, _ in self.accepted("token")]
+        tokens = [grant.name for grant in self.token_grants()]
         if name in tokens or self.named(name):
             hint = f"remove it first with `hw {'access' if self.named(name) else 'console'} rm {name}`"
             raise Conflict(f"cannot add the {noun} {name}: it already exists", hint=hint)

@@ -144,15 +144,19 @@ def test_restored_grants_are_suspended_until_they_are_confirmed(tmp_path: Path) 
     send(original, peer)
     unshared = original.add("eve", "admin", token=True)[1]
     secrets = kept, revoked, unshared, original.log_in(kept), original.console_token("wall", "viewer")
+    stale_peer = GrantRegistry(tmp_path / "d")
+    send(original, stale_peer)
     restored = GrantRegistry(shutil.copytree(original.home, tmp_path / "restored"))
     (restored.home / Layout.RESTORE_ID).write_text("1")
     peer.revoke(peer.matching("bob"))
     send(restored, new_peer)
     send(new_peer, restored)
     assert not any(valid(new_peer, *secrets))
-    assert valid(restored, *secrets) == [False, False, False, False, True]
+    assert valid(restored, *secrets) == [False] * 5
     send(peer, restored)
-    assert valid(restored, *secrets) == [True, False, False, False, True]
+    assert valid(restored, *secrets) == [True, False, False, False, False]
+    send(stale_peer, restored)
+    assert valid(restored, secrets[-1]) == [False]
     restored.resume()
     assert valid(restored, *secrets) == [True, False, True, False, True]
 

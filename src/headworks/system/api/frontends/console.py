@@ -150,7 +150,7 @@ async def give_access(context: ApiContext, http: Http) -> GivenAccess:
 async def remove_access(context: ApiContext, http: Http) -> AccessList:
     """Revoke a console token and end its sessions."""
     name, registry = http.path_params["name"], context.access.registry
-    grants = [grant for grant, _ in registry.accepted("token") if grant.name == name and grant.server]
+    grants = [grant for grant in registry.token_grants() if grant.name == name and grant.server]
     if not grants:
         hint = "list tokens with `hw console tokens`; revoke sessions and other grants with `hw access rm`"
         raise NotFound(f"cannot find the token {name!r}", hint=hint)
