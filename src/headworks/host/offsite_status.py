@@ -5,6 +5,7 @@ Read next: `operations/offsite/`.
 """
 
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -79,6 +80,12 @@ class KitStatus(msgspec.Struct):
         return self.exported == backup.kit or self.backup_at == backup.last_at
 
 
+class LastBackup(msgspec.Struct):
+    """Written after every backup, also one to a file."""
+
+    gap: str = ""  # why it is incomplete
+
+
 class Keyring(msgspec.Struct):
     """The keys that have opened the repository, newest first. A changed key is added to it with one of these."""
 
@@ -99,10 +106,18 @@ class OffsiteSummary(msgspec.Struct, frozen=True):
     node: str = ""  # in merged responses
 
 
-_FILES = {BackupStatus: "backup.json", DrillStatus: "drill.json", KitStatus: "kit.json", Keyring: "keys.json"}
+_FILES = {
+    BackupStatus: "backup.json",
+    DrillStatus: "drill.json",
+    KitStatus: "kit.json",
+    LastBackup: "last.json",
+    Keyring: "keys.json",
+}
 
 
-def read_status[Record: (BackupStatus, DrillStatus, KitStatus, Keyring)](home: Path, kind: type[Record]) -> Record:
+def read_status[Record: (BackupStatus, DrillStatus, KitStatus, LastBackup, Keyring)](
+    home: Path, kind: type[Record]
+) -> Record:
     """A missing or corrupt file counts as empty."""
     try:
         return msgspec.json.decode((home / Layout.OFFSITE / _FILES[kind]).read_bytes(), type=kind)
@@ -110,7 +125,9 @@ def read_status[Record: (BackupStatus, DrillStatus, KitStatus, Keyring)](home: P
         return kind()
 
 
-def write_status[Record: (BackupStatus, DrillStatus, KitStatus, Keyring)](home: Path, record: Record) -> None:
+def write_status[Record: (BackupStatus, DrillStatus, KitStatus, LastBackup, Keyring)](
+    home: Path, record: Record
+) -> None:
     """Store a record durably."""
     (home / Layout.OFFSITE).mkdir(mode=0o700, exist_ok=True)
     files.replace(home / Layout.OFFSITE / _FILES[type(record)], msgspec.json.encode(record), durable=True, shared=True)
@@ -120,6 +137,20 @@ def offsite_summary(home: Path, settings: OffsiteSettings) -> OffsiteSummary:
     """The times that `hw status` and the console show."""
     backup, drill = read_status(home, BackupStatus), read_status(home, DrillStatus)
     return OffsiteSummary(backup.complete_at, drill.passed_at, settings.drill_every_s > 0)
+
+
+def record_gap(home: Path, gap: str) -> None:
+    """Record why the latest backup is incomplete, or that it is complete. A full disk must not fail the backup."""
+    with suppress(OSError):
+        if gap != read_status(home, LastBackup).gap:
+            write_status(home, LastBackup(gap))
+
+
+def gap_conditions(home: Path) -> Iterator[Condition]:
+    """An incomplete backup is reported until a complete one follows, whoever has made it."""
+    if gap := read_status(home, LastBackup).gap:
+        fix = "Repair or exclude what it lacks, and back up again."
+        yield Condition("backup-incomplete", f"the last backup is incomplete: {gap}", fix, kind=Kind.BACKUP, final=True)
 
 
 def offsite_conditions(home: Path, settings: OffsiteSettings, now: Moment) -> Iterator[Condition]:

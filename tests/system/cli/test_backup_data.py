@@ -208,15 +208,6 @@ stages:
             assert {Path(name).name for name in archive.getnames()} & files.keys() == {"site list.csv", "ca.pem"}
 
 
-@pytest.mark.slow
-def test_a_backup_warns_of_an_archive_that_it_lacks(tmp_path: Path) -> None:
-    with site() as here:
-        (here.folder / "archive").mkdir()
-        here.up('topics: {meters: {}}\nstages: {archive: {from: meters, to: "parquet:archive/"}}')
-        warning = f"warning: the backup lacks the data in {(here.folder / 'archive').resolve()}"
-        assert warning in here.hw("backup", str(tmp_path)).good().err
-
-
 def test_a_restored_platform_lists_a_device_that_has_fallen_silent(tmp_path: Path) -> None:
     def keys(here: Site) -> list[str]:
         return [device["key"] for device in here.hw("values", "devices", "--json").good().json["devices"]]

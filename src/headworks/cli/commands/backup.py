@@ -32,7 +32,6 @@ lazy from headworks.foundation.timeline import timeline_of
 lazy from headworks.host.offsite_status import BackupStatus, Keyring, KitStatus, read_status, write_status
 lazy from headworks.operations.backup.archive_file import back_up, back_up_to_stream
 lazy from headworks.operations.backup.old_backups import new_name, remove_old
-lazy from headworks.operations.backup.report import UNSAVED_TARGET
 lazy from headworks.operations.offsite.catalog import Catalog, Cut
 lazy from headworks.operations.offsite.drill import drill, is_due
 lazy from headworks.operations.offsite.fetching import catalog_of
@@ -42,6 +41,7 @@ lazy from headworks.operations.offsite.maintenance import maintain, with_trusted
 lazy from headworks.operations.offsite.shipping import Postponed, locked, ship
 
 LISTED_MAX = 20
+SECRETS_NOTICE = "the backup file contains the secrets of the platform in plain text; store it securely"
 ARCHIVE_OPTIONS = ("overwrite", "keep", "keep_for", "exclude")
 OFFSITE_ACTIONS = ("kit", "list", "drill", "force", "revoke")
 
@@ -57,7 +57,10 @@ OFFSITE_ACTIONS = ("kit", "list", "drill", "force", "revoke")
     "--keep-for", metavar="TIME", help="With a directory or --maintain: delete backups older than this, such as `30d`."
 )
 @click.option(
-    "--exclude", multiple=True, metavar="PATTERN", help="Skip user data; a glob relative to the home. Repeatable."
+    "--exclude",
+    multiple=True,
+    metavar="PATTERN",
+    help="Skip user data; a glob relative to the home, or a stage's target as ./PATH or /PATH. Repeatable.",
 )
 @click.option("--kit", is_flag=True, help="Print the recovery kit: the repository's address, credentials and key.")
 @click.option("--list", is_flag=True, help="List the off-site backups.")
@@ -82,11 +85,11 @@ def backup(cli: CliContext, /, file: str | None, **options: Any) -> None:
 
     FILE is a tar file, compressed if its name ends in .gz or .tgz; `-` is stdout. If FILE is a directory, the
     file is created there and named after the platform and the current time. It contains the store, topics, consumer
-    offsets, values, shared data, apps, unit data, configuration files, history and logs. It also contains all secrets
-    in plain text and is readable only by you; store it securely.
+    offsets, values, shared data, apps, unit data, the local targets of stages, configuration files, history and logs.
+    It also contains all secrets in plain text and is readable only by you; store it securely.
 
     Omitted data and files that changed during the copy are listed on stderr. An incomplete backup is written, but the
-    command exits with status 3.
+    command exits with status 3 and the platform raises an alert.
 
     Expired backup files are deleted after the new one is written. The last complete one and those marked with `hw keep
     backup` are always retained. With both --keep and --keep-for, a file is retained if either applies.
@@ -115,6 +118,8 @@ def backup(cli: CliContext, /, file: str | None, **options: Any) -> None:
         response = _to_file(cli, file, keep_s, options)
     if response is None:
         return
+    if file is not None:
+        cli.message(SECRETS_NOTICE)
     print_gaps(cli, response)
     if not response["complete"]:
         advice = "keep data in `${data_dir}`, repair failing servers, and exclude expendable files"
@@ -277,9 +282,6 @@ def print_gaps(cli: CliContext, response: Answer) -> None:
     _print_list(cli, [f"changed during the copy: {name}" for name in response["changed"]], "red")
     later = [(name, max(0.0, at - response["at"])) for name, at in response["saved_at"].items()]
     _print_list(cli, [f"saved {delay_s:.1f} s after the rest: {name}" for name, delay_s in later], "yellow")
-    targets = [omission["name"] for omission in response["omitted"] if omission["reason"].endswith(UNSAVED_TARGET)]
-    advice = "to include it, write it to `${data_dir}` with `data: true`"
-    _print_list(cli, [f"warning: the backup lacks the data in {path}; {advice}" for path in targets], "yellow")
 
 
 def _print_list(cli: CliContext, lines: list[str], colour: str) -> None:

@@ -16,7 +16,7 @@ from typing import Any
 import click
 import msgspec
 
-from headworks.cli.commands.backup import content, exact_time, print_gaps, show_backups
+from headworks.cli.commands.backup import SECRETS_NOTICE, content, exact_time, print_gaps, show_backups
 from headworks.cli.context import CliContext
 from headworks.cli.declaration import declare
 from headworks.cli.options import output_options
@@ -46,6 +46,7 @@ from headworks.operations.backup.progress import Progress
 from headworks.operations.backup.report import Report
 from headworks.operations.backup.selection import TOPS
 from headworks.operations.backup.servers import libc_version
+from headworks.operations.backup.target_placement import TargetPlacement
 from headworks.operations.backup.writing import stored_state
 from headworks.operations.offsite import fetching
 from headworks.operations.offsite.catalog import SHORT_ID_CHARS, Catalog, Cut
@@ -59,6 +60,9 @@ lazy from headworks.operations.topics.restored_topic import import_topic
 
 WHOLE_HOME_OPTIONS = ("list", "dumps", "into", "replace")
 HW = (sys.executable, "-P", "-c", "from headworks.cli.entry_point import run; run()")
+TARGETS_MISSING = (
+    "the targets named above are not in place; move them there, or restore with `--into DIRECTORY --replace`"
+)
 CLUSTER_STEPS = (
     "this server was not started; if it had members of a hosted store or of replicated services, start it only if the "
     "cluster is lost, and then run `hw store recover` and `hw service recover NAME`"
@@ -88,7 +92,8 @@ def restore(cli: CliContext, /, file: Path, **options: Any) -> None:
     """Restore a platform from a backup file or a recovery kit.
 
     Restores into the original home directory, or the one given by --home, which must be empty unless you use --replace.
-    Nothing is left behind if the backup is damaged.
+    Nothing is left behind if the backup is damaged. The targets of stages return to their paths; one that exists is
+    kept, or set aside with --replace.
 
     With a kit from `hw backup --kit`, the command downloads the latest off-site backup, puts the configuration files
     back, starts the platform and waits until it is ready. After restoring a backup file, run `hw up`.
@@ -117,8 +122,13 @@ def restore(cli: CliContext, /, file: Path, **options: Any) -> None:
     placement = ConfigPlacement(home, msgspec.convert(response, Report), options["into"])
     if options["into"] is not None or placement.is_missing_from_home:
         placement.put_back(cli.message, replaces=False)
+    has_targets = _put_back_targets(cli, home, response, placement, options)
+    cli.message(SECRETS_NOTICE)
     is_configured = not _print_missing_config(cli, placement)
     _print_next_step(cli, home, response, _start_arguments(cli, home, placement, is_configured, has_other_programs))
+    if not has_targets:
+        cli.message(f"do not start the platform yet: {TARGETS_MISSING}", "red")
+        raise click.exceptions.Exit(Exit.UNMET)
 
 
 def _restore_from_kit(cli: CliContext, kit: Kit, options: dict[str, Any]) -> None:
@@ -152,12 +162,14 @@ def _restore_from_kit(cli: CliContext, kit: Kit, options: dict[str, Any]) -> Non
     placement, is_placed = ConfigPlacement(home, msgspec.convert(response, Report), options["into"]), True
     if placement.is_moved or not has_original:  # existing files may belong to another platform
         is_placed = placement.put_back(cli.message, replaces=is_same_home and not placement.is_moved)
+    has_targets = _put_back_targets(cli, home, response, placement, options)
     is_configured = not _print_missing_config(cli, placement) and is_placed
     start = _start_arguments(cli, home, placement, is_configured, has_other_programs)
     obstacles = {
         f"its original runs in {response['home']}; stop it before you start this copy": has_original,
         "its configuration files are not in place; put them back, or restore again with `--into DIRECTORY "
         "--replace`": not is_configured,
+        TARGETS_MISSING: not has_targets,
         "the dumps named above are older than the rest": bool(response["fallbacks"]),
         "the backup is incomplete": response["complete"] is False,
     }
@@ -166,12 +178,22 @@ def _restore_from_kit(cli: CliContext, kit: Kit, options: dict[str, Any]) -> Non
         cli.message(CLUSTER_STEPS, "yellow")
     if is_manual or any(obstacles.values()):
         _print_next_step(cli, home, response, start)
-        if is_manual:
+        if is_manual and has_targets:
             return
         cli.message(f"the platform was not started, because {next(filter(obstacles.get, obstacles))}", "red")
         raise click.exceptions.Exit(Exit.UNMET)
     _run_hw(home, "up", *start, "--wait", "--timeout", "1h")
     cli.message(f"if this platform replaces its original, take over its backups with `{command(home)} backup --force`")
+
+
+def _put_back_targets(
+    cli: CliContext, home: Path, response: Answer, placement: ConfigPlacement, options: dict[str, Any]
+) -> bool:
+    """Returns whether all could be written. A copy never replaces the targets of an original that still exists."""
+    original = Path(response["home"])
+    has_original = os.path.isdir(original / Layout.RUNTIME) and not original.samefile(home)
+    targets = TargetPlacement(home, str(original), placement.folder, cli.message)
+    return targets.put_back(msgspec.convert(response, Report).targets, replaces=options["replace"] and not has_original)
 
 
 def _run_hw(home: Path, *arguments: str) -> None:
@@ -332,20 +354,15 @@ def _finish(
             cli.message(f"warning: {text}; rebuild indexes that use a locale's collation", "yellow")
     if response["dumps"]:
         cli.message(f"dumps are loaded when their services start: {', '.join(map(short, response['dumps']))}")
-    _warn_of_grants(cli, home)
+    _report_suspended_grants(cli, home)
     if response["home"] != str(home.absolute()):
         cli.message("this copy uses the same external databases, devices and alert destinations as its original")
     return bool(changed)
 
 
-def _warn_of_grants(cli: CliContext, home: Path) -> None:
+def _report_suspended_grants(cli: CliContext, home: Path) -> None:
     with suppress(OSError, msgspec.DecodeError):  # the platform reports an unreadable file
-        access = grants_after_import(home, time.time())  # the first start writes it, as the platform's user
-        local = (token for token in access.credentials.values() if token.server == access.server)
-        if tokens := ", ".join(access.grants[token.grant].name for token in local if token.kind == "token"):
-            text = f"the restored console tokens ({tokens}) are valid even if they were revoked after the backup"
-            cli.message(f"warning: {text}; revoke obsolete ones with `{command(home)} console rm NAME`", "yellow")
-        if access.suspended:
+        if grants_after_import(home, time.time()).suspended:  # the first start writes it, as the platform's user
             steps = f"check `{command(home)} access ls`, remove obsolete ones, and run `{command(home)} access resume`"
             cli.message(f"the restored access grants are suspended; {steps}", "yellow")
 

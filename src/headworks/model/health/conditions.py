@@ -99,7 +99,7 @@ class Kind(StrEnum):
     than 14 days and a quarter of its lifetime left. ID: `certificate:…`, `acme:NAME`."""
     BACKUP = "backup"
     """[Backups need attention](#backups), or a service upgrade is unfinished. ID: `backup:UNIT`, `offsite:…`,
-    `upgrade:UNIT`."""
+    `backup-incomplete`, `upgrade:UNIT`."""
     NOTIFICATION = "notification"
     """Three attempts to send an alert or a heartbeat have failed, the monitor does not recognise the heartbeat, or a
     [refused message](../operations/alerts.md#delivery) was dropped. ID: `notification:…`."""

@@ -11,6 +11,7 @@ from typing import IO, Any, cast
 from headworks.errors import Error, Refused
 from headworks.foundation import files
 from headworks.home import Layout
+from headworks.host.offsite_status import record_gap
 from headworks.host.service_data import record_backup
 from headworks.native import IS_WINDOWS
 from headworks.operations.backup.archive import Archive
@@ -37,7 +38,7 @@ def back_up(
 
     spared = save_archive(target, write, overwrite=overwrite)
     assert written is not None
-    return _result(written, str(target), target.stat().st_size) | ({"spared": str(spared)} if spared else {})
+    return _result(home, written, str(target), target.stat().st_size) | ({"spared": str(spared)} if spared else {})
 
 
 def save_archive(target: Path, write: Callable[[IO[bytes]], bool], *, overwrite: bool) -> Path | None:
@@ -72,7 +73,7 @@ def back_up_to_stream(home: Path, output: IO[bytes], exclude: Sequence[str], pro
         output.flush()
     except OSError as error:
         raise _write_error("the backup to stdout", error) from error
-    return _result(written, "-", 0)
+    return _result(home, written, "-", 0)
 
 
 @contextmanager
@@ -103,7 +104,8 @@ def _spare(target: Path, spared: Path) -> None:
     files.sync(target.parent)
 
 
-def _result(written: Written, file: str, size_bytes: int) -> dict[str, Any]:
+def _result(home: Path, written: Written, file: str, size_bytes: int) -> dict[str, Any]:
+    record_gap(home, written.report.first_gap)
     for data_dir in written.covered:
         record_backup(data_dir, written.description["at"])
     return {**written.description, **written.report.fields(), "file": file, "size_bytes": size_bytes}

@@ -1,7 +1,7 @@
 """Saves platform.yaml, its layers, includes and recipes, the files that its units refer to, and the scripts beside it.
 
-A restore never writes outside the home, so `/srv/plant/platform.yaml` is restored as
-`runtime/restored/config/srv/plant/platform.yaml`, and `hw restore` prints the command that copies it back.
+A backup has only paths inside the home, so `/srv/plant/platform.yaml` is restored as
+`runtime/restored/config/srv/plant/platform.yaml`. Read next: `config_placement.py`, which copies it back.
 """
 
 import os
@@ -14,7 +14,6 @@ from headworks.config.env_files import env_files_of
 from headworks.config.reading.applied_from import applied_from
 from headworks.config.reading.variables import late_references
 from headworks.connector_api.declaration import file_path
-from headworks.foundation.sizes import size
 from headworks.home import Layout
 from headworks.model.specs import UnitSpec
 from headworks.model.stage.specs import StageSpec
@@ -36,10 +35,10 @@ _FILE_OPTIONS = r"ca|certificate|key|ssl\.\w+\.location|ssl(?:rootcert|cert|key|
 _ADDRESS_FILE = re.compile(rf"(?:^csv:|[?&#](?:{_FILE_OPTIONS})=)([^?&#]+)")
 
 
-def saved_name(path: str) -> str:
+def saved_name(path: str, top: str = CONFIG) -> str:
     """The name of an absolute path's copy, relative to the home. A drive becomes a directory."""
     drive, rest = os.path.splitdrive(path)
-    return "/".join([CONFIG, *re.findall(r"[^\\/:?]+", drive), *filter(None, rest.split(os.sep))])
+    return "/".join([top, *re.findall(r"[^\\/:?]+", drive), *filter(None, rest.split(os.sep))])
 
 
 def _normalized(path: str) -> str:
@@ -66,11 +65,6 @@ def save_config(home: Path, state: State, archive: Archive, report: Report) -> N
             _save(path, source, archive, report)
         elif path in applied.layers:
             report.omit(path, "the file is missing; the store holds the applied configuration", expected=True)
-    if archive.saves_directory:
-        return
-    saved = set(report.config_files)
-    if any(os.path.join(parent, name) not in saved for parent, _, names in os.walk(applied.folder) for name in names):
-        report.omit(f"other files in {applied.folder}", "only configuration files and scripts are saved", expected=True)
 
 
 def _save(path: str, source: str, archive: Archive, report: Report) -> None:
@@ -80,12 +74,9 @@ def _save(path: str, source: str, archive: Archive, report: Report) -> None:
         report.omit(path, f"cannot be read ({error.strerror})")
         return
     with closing(file):
-        if file.data is None:
-            report.omit(path, f"larger than {size(FILE_BYTES_MAX)}", expected=True)
-            return
         for parent, original in reversed(list(zip(Path(path).parents[:-1], Path(source).parents, strict=False))):
             archive.add_directory(saved_name(str(parent)), mode=original.stat().st_mode & 0o755 | 0o700)
-        archive.add_file(file)
+        archive.add_file(file, may_shrink=file.data is None)
         report.config_files.append(path)
 
 

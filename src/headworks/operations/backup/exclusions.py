@@ -1,6 +1,7 @@
 """The parts of apps and volumes that a backup skips on purpose, and the data that is out of its reach."""
 
 import os
+import re
 import shutil
 from collections.abc import Iterable, Iterator, Sequence
 from fnmatch import fnmatchcase
@@ -11,6 +12,7 @@ import msgspec
 from headworks.config.hosted_store import hosting_service
 from headworks.core.releases.deployed_apps import directories_in_use
 from headworks.errors import Corrupt
+from headworks.history.files.auxiliary_files import is_archive_scratch
 from headworks.home import Layout
 from headworks.host.data_directories import LOST_AND_FOUND, DataDirectory
 from headworks.host.releases.build_records import invalidate, source_of
@@ -24,6 +26,9 @@ from headworks.operations.backup.report import Report
 from headworks.operations.backup.selection import TOPS
 from headworks.system.cluster.store.store_location import read_store_location
 
+# The editor's schema, bytecode, and the temporary files of this backup.
+_OWN_FILE = re.compile(r"platform\.schema\.json|__pycache__|\.hw-backup-.*|\..+\.\d+\.\d+")
+
 
 class Exclusions:
     """Paths and glob patterns, relative to the home. Each pattern is reported when it first matches."""
@@ -34,6 +39,7 @@ class Exclusions:
         self._data_dirs: dict[str, list[DataDirectory]] = {}  # by directory; the units of an app may share one
         self.report = report
         self._matched: set[str] = set()
+        self.target_files: set[str] = set()  # real paths that the targets of stages account for, saved or not
 
     def add_data_dir(self, data_dir: DataDirectory) -> None:
         """Apply a unit's `exclude:` to its directory, but not to the files that another unit declares."""
@@ -54,10 +60,24 @@ class Exclusions:
             self.report.omit(pattern, f"excluded by {origin}", expected=True)
         return bool(pattern)
 
+    def skips_outside(self, path: str, folder: str) -> bool:
+        """Like `skips`, for an absolute path. A pattern may also be relative to `folder`, as `./PATH`."""
+        if not folder or not Path(path).is_relative_to(folder):
+            return self.skips(path)
+        relative = Path(path).relative_to(folder)
+        return self.skips(path) or any(
+            self.skips(f"./{name.as_posix()}") for name in (relative, *relative.parents[:-1])
+        )
+
     def skips_tree(self, directory: str) -> bool:
         """Whether `--exclude` matches a directory, one of its parents or all of its content."""
         content = Path(directory, "*")
         return any(_first_match(str(path), self._patterns) for path in (content, *content.parents[:-1]))
+
+    def has_target_in(self, path: str) -> bool:
+        """Whether a path is, or contains, a file of a stage's target."""
+        prefix = os.path.realpath(path) + os.sep
+        return any(f"{file}{os.sep}".startswith(prefix) for file in self.target_files)
 
     def _owners(self, name: str) -> list[DataDirectory]:
         """The innermost data directories that contain a path."""
@@ -107,6 +127,24 @@ def _dependencies(release: Path, source: list[str]) -> Iterator[Path]:
             yield path
 
 
+def unsaved_files(path: str, exclusions: Exclusions) -> Iterator[str]:
+    """The files at or below a path that are neither saved as configuration nor part of a stage's target."""
+    if path in exclusions.report.config_files or os.path.realpath(path) in exclusions.target_files:
+        return
+    if _OWN_FILE.fullmatch(Path(path).name) or is_archive_scratch(Path(path).parent, Path(path).name):
+        return
+    if os.path.islink(path) or not os.path.isdir(path):
+        yield path
+        return
+    try:
+        children = os.listdir(path)
+    except OSError:
+        yield path
+        return
+    for child in children:
+        yield from unsaved_files(os.path.join(path, child), exclusions)
+
+
 def report_unmanaged(home: Path, state: State, exclusions: Exclusions, report: Report) -> None:
     """Report files that others have put into the home. It may be a login directory, so dotfiles such as `.cache` are
     expected unless a unit refers to them.
@@ -114,6 +152,8 @@ def report_unmanaged(home: Path, state: State, exclusions: Exclusions, report: R
     units = msgspec.json.encode(state.spec.units if state.spec is not None else {}).decode()
     for path in sorted(home.iterdir()):
         if path.name in TOPS or str(path) in report.config_files or exclusions.skips(path.name):
+            continue
+        if not any(unsaved_files(str(path), exclusions)) and exclusions.has_target_in(str(path)):
             continue
         if (path.is_dir() or path.is_file()) and not is_artifact(path.name):
             is_used = any(f"{prefix}/{path.name}" in units for prefix in ("${home}", "$HOME", "~", home))

@@ -23,6 +23,7 @@ from headworks.names import app_of, short
 from headworks.native import IS_LINUX
 from headworks.operations.backup.report import Report
 from headworks.operations.backup.selection import USER_TOPS
+from headworks.operations.backup.stage_targets import TARGETS
 from headworks.operations.backup.writing import stored_state
 from headworks.operations.offsite.sandbox import run_in_sandbox
 from headworks.operations.services.databases import Databases
@@ -63,7 +64,7 @@ class Subject(NamedTuple):
 
     def needs(self, name: str) -> bool:
         """Whether a file of the backup must be restored into the scratch home."""
-        is_bulk = name.startswith((*USER_TOPS, f"{Layout.TOPICS}/", f"{Layout.UNITS}/"))
+        is_bulk = name.startswith((*USER_TOPS, TARGETS, f"{Layout.TOPICS}/", f"{Layout.UNITS}/"))
         return not is_bulk or any(f"{name}/".startswith(f"{path}/") for path in self.paths)
 
     def check(self, report: Report) -> bool:

@@ -82,7 +82,7 @@ class Instant:
 
 
 class Participants(Protocol):
-    """Other writers that take part in the instant; see `servers.py`."""
+    """Other writers that take part in the instant; see `servers.py` and `stage_targets.py`."""
 
     def pids(self) -> list[int]:
         """The processes to pause."""
@@ -92,7 +92,7 @@ class Participants(Protocol):
 
 
 @contextmanager
-def instant_of(home: Path, others: Participants | None = None) -> Iterator[Instant]:
+def instant_of(home: Path, *others: Participants) -> Iterator[Instant]:
     """Capture the home at one instant. The files stay open until the block exits."""
     soft, hard = open_files_limits()
     set_open_files_limit(hard)
@@ -103,13 +103,14 @@ def instant_of(home: Path, others: Participants | None = None) -> Iterator[Insta
             if (home / Layout.STORE_FILE).exists():
                 instant.store = SqliteSnapshot(home / Layout.STORE_FILE)
             writers = _writers(home)
-            pids, started_at = [*writers.values(), *(others.pids() if others else ())], time.monotonic()
+            pids = [*writers.values(), *(pid for other in others for pid in other.pids())]
+            started_at = time.monotonic()
             with stopped(home, pids):
                 if _writers(home) != writers:
                     raise _restarting_error(home)
                 instant.at, deadline = time.time(), time.monotonic() + PAUSE_S_MAX if pids else math.inf
-                if others is not None:
-                    others.capture(instant, deadline)
+                for other in others:
+                    other.capture(instant, deadline)
                 _scan_home(home, instant, deadline)
                 instant.paused_s = time.monotonic() - started_at if pids else 0.0
         yield instant

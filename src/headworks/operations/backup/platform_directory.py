@@ -1,7 +1,7 @@
 """Lists the directory of platform.yaml for off-site backups, which save the programs and other files in it.
 
-A restore puts them into `DIRECTORY` in the home, from where `config_placement.py` moves them. Read next:
-`operations/offsite/cut_archive.py`.
+Backup files name the files that they skip instead. A restore puts the saved ones into `DIRECTORY` in the home, from
+where `config_placement.py` moves them. Read next: `operations/offsite/cut_archive.py`.
 """
 
 import os
@@ -16,30 +16,32 @@ from headworks.home import Layout
 from headworks.model.offsite import offsite_settings
 from headworks.model.state import State
 from headworks.operations.backup.archive import Archive, Entry
-from headworks.operations.backup.exclusions import Exclusions
-from headworks.operations.backup.report import Report
+from headworks.operations.backup.exclusions import Exclusions, unsaved_files
 from headworks.operations.backup.selection import TOPS
-from headworks.store.sqlite.live_copy import HEADER, SIDECARS, copy_database
+from headworks.store.sqlite.live_copy import SIDECARS, copy_database, is_database
 
 DIRECTORY = f"{Layout.RESTORED}/directory"
 SHARED = ("/", "/etc", "/home", "/opt", "/root", "/srv", "/tmp", "/usr", "/usr/local", "/var", "/var/lib", "/var/tmp")
+NAMES_MAX = 10  # in a message
 
 
-def save_directory(home: Path, state: State, archive: Archive, exclusions: Exclusions) -> list[str]:
-    """Add the directory to an archive that `saves_directory`, after the configuration files.
-
-    Returns the paths of the selected top-level entries.
-    """
+def save_directory(home: Path, state: State, archive: Archive, exclusions: Exclusions) -> None:
+    """Add the directory after the configuration files and targets, or report what the archive lacks of it."""
     folder, report = applied_from(home).folder, exclusions.report
     root = Path(os.path.realpath(folder))
     if not folder or not root.is_dir() or any(root.is_relative_to(home.resolve() / top) for top in TOPS):
-        return []
+        return
     programs = set(_named_paths(state, folder))
-    tops = sorted(os.listdir(root))
+    tops, foreign = sorted(os.listdir(root)), _foreign_directories(home, state)
+    others = [top for top in tops if str(root / top) not in foreign]
+    if not archive.saves_directory:
+        _report_others(folder, others, "only configuration files, scripts and targets of stages are saved", exclusions)
+        return
     if _is_shared(root, home):
         tops = [top for top in tops if any(path.partition("/")[0] == top for path in programs)]
-        report.omit(f"other files in {folder}", "the directory is not only the platform's", expected=True)
-    listing = _Listing(root, folder, exclusions, _foreign_directories(home, state), programs)
+        others = [top for top in others if top not in tops]
+        _report_others(folder, others, "the directory is not only the platform's", exclusions)
+    listing = _Listing(root, folder, exclusions, foreign | exclusions.target_files)
     entries = list(listing.leaves(tops))
     databases = {name for name, status in entries if _copy_database(root, name, status, archive)}
     copied = {name + suffix for name in databases for suffix in ("", *SIDECARS)}
@@ -48,15 +50,19 @@ def save_directory(home: Path, state: State, archive: Archive, exclusions: Exclu
     if any(os.path.join(folder, name) not in saved for name, _ in entries):
         for name, error in archive.add_platform_directory(root, entries).items():
             listing.report_unreadable(name, error)
-    return [str(root / top) for top in tops]
+
+
+def _report_others(folder: str, tops: list[str], reason: str, exclusions: Exclusions) -> None:
+    names = [top for top in tops if any(unsaved_files(os.path.join(folder, top), exclusions))]
+    if names:
+        more = f" and {len(names) - NAMES_MAX:,} more" if len(names) > NAMES_MAX else ""
+        exclusions.report.omit(f"{', '.join(names[:NAMES_MAX])}{more} in {folder}", reason, expected=True)
 
 
 class _Listing:
-    def __init__(
-        self, root: Path, folder: str, exclusions: Exclusions, foreign: Collection[str], programs: Collection[str]
-    ) -> None:
+    def __init__(self, root: Path, folder: str, exclusions: Exclusions, foreign: Collection[str]) -> None:
         self._root, self._folder, self._exclusions = root, folder, exclusions
-        self._foreign, self._programs = foreign, programs
+        self._foreign = foreign
 
     def leaves(self, tops: list[str]) -> Iterator[Entry]:
         """The files, symlinks and empty directories."""
@@ -82,10 +88,8 @@ class _Listing:
                 yield name, status
 
     def report_unreadable(self, name: str, error: str) -> None:
-        """The backup is incomplete only if a unit's command needs the file."""
-        is_needed = any(f"{path}/".startswith(f"{name}/") for path in self._programs)
-        report: Report = self._exclusions.report
-        report.omit(os.path.join(self._folder, name), f"cannot be read ({error})", expected=not is_needed)
+        """The backup is incomplete until the file is readable or excluded."""
+        self._exclusions.report.omit(os.path.join(self._folder, name), f"cannot be read ({error})")
 
 
 def _named_paths(state: State, folder: str) -> Iterator[str]:
@@ -117,8 +121,8 @@ def _copy_database(root: Path, name: str, status: os.stat_result, archive: Archi
     if not stat.S_ISREG(status.st_mode) or not status.st_size or status.st_size % 512:
         return False
     copy = (archive.scratch / "database").absolute()
-    with suppress(OSError), open(root / name, "rb") as file:
-        if file.read(len(HEADER)) == HEADER and copy_database(root / name, copy):
+    with suppress(OSError):
+        if is_database(root / name) and copy_database(root / name, copy):
             for parent in reversed(Path(name).parents[:-1]):
                 archive.add_directory(f"{DIRECTORY}/{parent}", (root / parent).stat())
             archive.add_copy(f"{DIRECTORY}/{name}", copy, status)

@@ -8,7 +8,6 @@ from headworks.home import Layout
 
 REPORT = f"{Layout.RESTORED}/report.json"
 FALLBACK_SUFFIX = ".fallback"
-UNSAVED_TARGET = "back it up separately"  # ends the reason for the target of a stage
 
 
 class Omission(msgspec.Struct, frozen=True):
@@ -31,6 +30,13 @@ class PhysicalCopy(msgspec.Struct):
     has_log: bool = False  # otherwise the files are unusable
 
 
+class SavedTarget(msgspec.Struct, frozen=True):
+    """A file or directory that a stage writes. Of an archive's directory, only the archive's own files count."""
+
+    path: str
+    is_archive: bool = False
+
+
 class Report(msgspec.Struct):
     """Filled in while the backup is written. Paths are relative to the home, or absolute."""
 
@@ -39,6 +45,7 @@ class Report(msgspec.Struct):
     dumps: list[str] = []  # units
     config_files: list[str] = []
     snapshots: list[str] = []  # units whose running servers were saved at the instant of the backup
+    targets: list[SavedTarget] = []  # outside apps and volumes
     bases: list[PhysicalCopy] = []
     saved_at: dict[str, float] = {}  # parts captured at a different time, with that time
 
@@ -46,6 +53,12 @@ class Report(msgspec.Struct):
     def is_complete(self) -> bool:
         """Whether the backup has a consistent copy of everything that it is meant to hold."""
         return not self.changed and all(omission.expected for omission in self.omitted)
+
+    @property
+    def first_gap(self) -> str:
+        """One reason why the backup is incomplete, or an empty string."""
+        gaps = [f"{omission.name} is missing ({omission.reason})" for omission in self.omitted if not omission.expected]
+        return next(iter([*gaps, *(f"{name} changed during the copy" for name in self.changed)]), "")
 
     def covers(self, directory: str) -> bool:
         """Whether the directory was not omitted, and no file in it is unexpectedly missing or inconsistent."""

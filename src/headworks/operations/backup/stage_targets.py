@@ -1,38 +1,106 @@
-"""Reports the files and directories that stages write outside the directories of a backup."""
+"""Brings the local targets of stages, such as SQLite files and Parquet archives, to the instant of the backup.
+
+A target commits its rows together with its position. Stages keep running during the instant, but the paused broker
+gives them no further records. So a target that is captured then is neither ahead of its topic nor behind its retention.
+
+`user_files.py` copies the targets. Those outside apps and volumes are saved below `TARGETS`, from where
+`target_placement.py` puts them back.
+"""
 
 import os
-from collections.abc import Collection, Iterator
+from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
-from headworks.connector_api.registry import TARGETS, connector_by_prefix, local_path
+from headworks.connector_api import registry
 from headworks.errors import Error
+from headworks.home import Layout
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stage.specs import stage_in
 from headworks.names import short
-from headworks.operations.backup.report import UNSAVED_TARGET, Report
+from headworks.operations.backup.instant import Instant, check_deadline
+from headworks.operations.backup.parquet_archives import ParquetArchives
+from headworks.operations.backup.report import Report, SavedTarget
+from headworks.store.sqlite.live_copy import SIDECARS, DatabaseSnapshot, is_database
 from headworks.system.runs.spawn_request import Installation, expand
 
-
-def report_stage_targets(home: Path, platform: PlatformSpec, roots: Collection[str], report: Report) -> None:
-    """`roots` are the real paths of the saved trees. Another tool may save a target, so its omission is expected."""
-    writers = {path: name for name, unit in platform.units.items() for path in _target_paths(home, platform, unit)}
-    for path, name in sorted(writers.items()):
-        if os.path.exists(path) and not any(Path(path).is_relative_to(root) for root in roots):
-            reason = f"{short(name)} writes it outside `${{data_dir}}`; {UNSAVED_TARGET}"
-            report.omit(path, reason, expected=True)
+TARGETS = f"{Layout.RESTORED}/targets"
 
 
-def _target_paths(home: Path, platform: PlatformSpec, unit: UnitSpec) -> Iterator[str]:
-    if unit.stage is None or not any(map(_may_be_local, unit.stage.targets)):
-        return
+class StageTargets:
+    """A participant of the instant. `targets` are those of this node that exist."""
+
+    def __init__(self, home: Path, platform: PlatformSpec | None, report: Report) -> None:
+        self._home = home
+        declared = _declared_targets(home, platform, report) if platform is not None else ()
+        self._declared = sorted({os.path.realpath(target.path): target for target in declared}.items())
+        self.targets: list[SavedTarget] = []
+        self.archives = ParquetArchives()
+        self._databases: dict[str, DatabaseSnapshot] = {}  # by real path
+
+    def pids(self) -> list[int]:
+        """Stages are not paused."""
+        return []
+
+    def capture(self, instant: Instant, deadline: float) -> None:
+        """Note the last commit of each archive, and begin a read transaction on each database."""
+        for path, target in self._declared:
+            check_deadline(self._home, deadline)
+            with suppress(OSError):  # reported when the target is copied
+                if target.is_archive:
+                    self.archives.pin(Path(path))
+                elif is_database(Path(path)) and (snapshot := DatabaseSnapshot.take_unless_locked(Path(path))):
+                    self._databases[path] = snapshot
+            if _may_exist(path):
+                self.targets.append(target)
+
+    def database(self, path: Path) -> DatabaseSnapshot | None:
+        """The view of the instant, if the file is a target. The caller closes it."""
+        return self._databases.pop(os.path.realpath(path), None) if self._databases else None
+
+    def holds(self, path: Path) -> bool:
+        """Whether a file or directory is saved as of the instant, even if it has changed since."""
+        real_path = os.path.realpath(path)
+        for held in self._databases:
+            if real_path in (held, os.path.dirname(held), *(held + suffix for suffix in SIDECARS)):
+                return True
+        return self.archives.holds(real_path)
+
+    def close(self) -> None:
+        """Release the captured files and databases."""
+        self.archives.close()
+        for snapshot in self._databases.values():
+            snapshot.close()
+
+
+def _may_exist(path: str) -> bool:
+    """Unlike `os.path.exists`, this does not take a denied access for absence."""
     try:
-        launch = expand(Installation(str(home.absolute()), secret=b""), platform, unit, f"{unit.full_name}#0")
-    except Error, OSError, ValueError, LookupError:  # the stage cannot start either, which is reported
-        return
-    for path in filter(None, map(local_path, stage_in(launch.env).targets)):
-        yield os.path.realpath(Path(launch.directory, path))
+        os.stat(path)
+    except OSError as error:
+        return not isinstance(error, FileNotFoundError)
+    return True
+
+
+def _declared_targets(home: Path, platform: PlatformSpec, report: Report) -> Iterator[SavedTarget]:
+    for name, unit in platform.units.items():
+        if unit.stage is None or unit.here == () or not any(map(_may_be_local, unit.stage.targets)):
+            continue
+        try:
+            yield from _targets_of(home, platform, unit)
+        except (Error, OSError, ValueError, LookupError) as error:
+            reason = error.message if isinstance(error, Error) else str(error)
+            report.omit(f"targets of {short(name)}", f"their paths cannot be determined: {reason}")
+
+
+def _targets_of(home: Path, platform: PlatformSpec, unit: UnitSpec) -> Iterator[SavedTarget]:
+    launch = expand(Installation(str(home.absolute()), secret=b""), platform, unit, f"{unit.full_name}#0")
+    for address in stage_in(launch.env).targets:
+        connector = registry.connector_by_prefix(registry.TARGETS, address)
+        if connector is not None and (path := registry.local_path(address)):
+            yield SavedTarget(os.path.abspath(Path(launch.directory, path)), bool(connector.archive))
 
 
 def _may_be_local(target: str) -> bool:
-    connector = connector_by_prefix(TARGETS, target)
+    connector = registry.connector_by_prefix(registry.TARGETS, target)
     return connector.scheme.is_local if connector else target.startswith("${")

@@ -2,7 +2,7 @@
 
     headworks-backup.json     see `describe`
     secrets/… data/… …        the files of the home
-    runtime/restored/…        the configuration files, the report (`report.py`), and a later description, if any
+    runtime/restored/…        configuration files, targets of stages, the report (`report.py`), a later description
     headworks-checksums       a line of JSON for each entry: [name, SHA-256 of a file, or the target of a link]
 
 Read next: `archive_file.py`, which calls this, and `restoring.py`.
@@ -32,6 +32,7 @@ from headworks.home import Layout
 from headworks.host.data_directories import DataDirectory
 from headworks.model.limits import NAME
 from headworks.model.releases.releases import OF_PLATFORM
+from headworks.model.signals.spans import SAVE_PATH
 from headworks.model.state import State
 from headworks.operations.backup.archive import CHUNK_BYTES, Archive
 from headworks.operations.backup.config_files import save_config
@@ -48,7 +49,7 @@ from headworks.operations.backup.platform_directory import save_directory
 from headworks.operations.backup.report import REPORT, Report
 from headworks.operations.backup.selection import entries
 from headworks.operations.backup.servers import Servers
-from headworks.operations.backup.stage_targets import report_stage_targets
+from headworks.operations.backup.stage_targets import StageTargets
 from headworks.operations.backup.user_files import UserFiles
 from headworks.operations.backup.volumes import select_volumes
 from headworks.store.sqlite.backup import SqliteSnapshot
@@ -57,6 +58,7 @@ from headworks.system.loop.stored_state import state_in
 SCHEMA = "hw.backup/1"
 VALUES, VALUES_BATCH_SIZE = f"{Layout.STORE_FOLDER}/values.json", 10_000
 DEVICES = f"{Layout.STORE_FOLDER}/devices.msgpack"
+NOTICE = "This backup contains the secrets of the platform in plain text. Store it securely."
 TICK_S = 0.01  # file times lag behind the clock by up to one kernel tick
 
 
@@ -72,11 +74,17 @@ def write_backup(home: Path, archive: Archive, exclude: Sequence[str] = ()) -> W
     """Fill and finish an archive."""
     report = Report()
     exclusions = Exclusions(report, exclude)
-    with ExitStack() as locks, closing(Servers(home, stored_state(home), archive, exclusions, report)) as servers:
+    planned = stored_state(home)
+    with (
+        ExitStack() as locks,
+        closing(Servers(home, planned, archive, exclusions, report)) as servers,
+        closing(StageTargets(home, planned.spec, report)) as targets,
+    ):
         for path in backup_locks(home):
             locks.enter_context(locked(path, shared=True))
         servers.prepare(lambda: archive.describe(describe(home, Instant(time.time()))))
-        with instant_of(home, servers) as instant:
+        _save_spans(home)
+        with instant_of(home, servers, targets) as instant:
             state, description = _state_in(instant.store, home, report), describe(home, instant)
             if has_hosted_topics(home, state):
                 description["topics"] = []
@@ -87,7 +95,7 @@ def write_backup(home: Path, archive: Archive, exclude: Sequence[str] = ()) -> W
             servers.save_logs()
             exclusions.paths |= servers.saved
             instant_at = instant.at - TICK_S if instant.paused_s else math.inf
-            _save_user_data(home, state, archive, exclusions, instant_at)
+            _save_user_data(home, state, archive, exclusions, targets=targets, instant_at=instant_at)
             archive.store_references(report)
     for name, error in (instant.unreadable | archive.unreadable).items():
         report.omit(name, f"cannot be read ({error})")
@@ -115,6 +123,7 @@ def describe(home: Path, instant: Instant) -> dict[str, Any]:
     topics = [name for name, _ in instant.folders if name.startswith(f"{Layout.TOPICS}/")]
     return {
         "schema": SCHEMA,
+        "notice": NOTICE,
         "platform": shown_name(home),
         "home": str(home),
         "directory": applied_from(home).folder,
@@ -150,6 +159,12 @@ def _newest_devices(home: Path) -> bytes | None:
         return None
     status, content = Client(home, away_s=OUTAGE_TIMEOUT_S).exchange("GET", "/v1/devices/snapshot")
     return content if status == 200 else None
+
+
+def _save_spans(home: Path) -> None:
+    """Reports count only the readings inside collection spans, which the platform otherwise stores once a minute."""
+    if pid_of(home, "system") is not None:
+        Client(home, away_s=OUTAGE_TIMEOUT_S).exchange("POST", SAVE_PATH)
 
 
 def _platform_start(home: Path, instant: Instant) -> bytes:
@@ -208,23 +223,20 @@ def _save_platform(home: Path, instant: Instant, archive: Archive) -> None:
             archive.unreadable[name] = error.strerror or str(error)
 
 
-def _save_user_data(home: Path, state: State, archive: Archive, exclusions: Exclusions, instant_at: float) -> None:
+def _save_user_data(
+    home: Path, state: State, archive: Archive, exclusions: Exclusions, *, targets: StageTargets, instant_at: float
+) -> None:
     data_dirs, report = data_dirs_of(home, state), exclusions.report
     for data_dir in data_dirs:
         save_data_dir(data_dir, state, archive, exclusions, report)
     select_volumes(home, state, archive, exclusions, report)
     build_records = exclude_unused_builds(home, state, archive.scratch, exclusions, report)
     archive.progress.begin("saving apps and volumes")
-    user_files = UserFiles(home, archive, report, exclusions, {data_dir.name for data_dir in data_dirs})
-    user_files.save(instant_at)
+    archive.add_directory(Layout.RESTORED, mode=0o700)
+    UserFiles(home, archive, exclusions, {data_dir.name for data_dir in data_dirs}, targets).save(instant_at)
     for name in build_records:
         archive.add_copy(name, archive.scratch / name)
-    archive.add_directory(Layout.RESTORED, mode=0o700)
     save_config(home, state, archive, report)
-    roots = [str(home.resolve()), *user_files.saved_roots]  # `report_unmanaged` covers the rest of the home
-    if archive.saves_directory:
-        roots += save_directory(home, state, archive, exclusions)
-    if state.spec is not None:
-        report_stage_targets(home, state.spec, roots, report)
+    save_directory(home, state, archive, exclusions)
     report_unmanaged(home, state, exclusions, report)
     report_external(home, state, exclusions, report)

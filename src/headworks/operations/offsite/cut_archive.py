@@ -25,10 +25,11 @@ from headworks.operations.backup.instant import SMALL_BYTES, SavedFile
 from headworks.operations.backup.platform_directory import DIRECTORY
 from headworks.operations.backup.progress import Progress
 from headworks.operations.backup.report import Report
+from headworks.operations.backup.stage_targets import TARGETS
 from headworks.operations.backup.user_files import change_matters, signature
 from headworks.operations.offsite.catalog import PART
 from headworks.operations.offsite.restic import Restic, Upload
-from headworks.store.sqlite.live_copy import HEADER, SIDECARS
+from headworks.store.sqlite.live_copy import SIDECARS, is_database
 
 RECENT_S = 600.0
 RECENT_BYTES_MAX = 32 << 20  # for the copies of all recently modified files together
@@ -46,6 +47,7 @@ class References(msgspec.Struct):
     files: list[tuple[bytes, int, int]] = []  # path, size, modification time in nanoseconds
     bases: dict[str, str] = {}  # snapshots by directory
     dumps: dict[str, str] = {}  # snapshots by path
+    targets_snapshot: str = ""  # those of `files` that are below `TARGETS`, by their absolute paths
     directory_snapshot: str = ""  # the directory of platform.yaml
 
 
@@ -82,8 +84,8 @@ class CutArchive(Archive):
     def refer(self, name: str, status: os.stat_result) -> bool:
         """Leave a user file in place, unless it is likely to change before restic reads it."""
         is_recent = self._is_recent(status)
-        is_in_use = status.st_size % 512 == 0 and any(os.path.exists(f"{self._home}/{name}{end}") for end in SIDECARS)
-        if (is_recent or is_in_use) and self._is_database(name):
+        is_in_use = status.st_size % 512 == 0 and any(os.path.exists(f"{self._path(name)}{end}") for end in SIDECARS)
+        if (is_recent or is_in_use) and is_database(self._path(name)):
             return False
         if is_recent and self._recent_bytes + status.st_size <= RECENT_BYTES_MAX:
             self._recent_bytes += status.st_size
@@ -94,11 +96,16 @@ class CutArchive(Archive):
     def store_references(self, report: Report) -> None:
         """Upload the files that were left in place, and verify them."""
         names = [*(file.name for file in self._held), *(name for name, _ in self._unopened)]
-        if names:
-            upload = self._upload(FILES, names, "uploading files")
-            self._use(FILES, self._remember(FILES, upload))
-            self._references.files_snapshot = upload.snapshot
-            self._verify(self._failed_paths(upload), report)
+        failed: dict[str, str] = {}
+        if in_home := [name for name in names if not name.startswith(TARGETS)]:
+            upload = self._upload(FILES, in_home, "uploading files")
+            self._references.files_snapshot = self._use(FILES, self._remember(FILES, upload))
+            failed |= self._failed_paths(upload)
+        if outside := [name.removeprefix(f"{TARGETS}/") for name in names if name.startswith(TARGETS)]:
+            upload = self._upload(TARGETS, outside, "uploading the targets of stages", Path("/"))
+            self._references.targets_snapshot = self._use(TARGETS, self._remember(TARGETS, upload))
+            failed |= {f"{TARGETS}/{path}": error for path, error in self._failed_paths(upload, Path("/")).items()}
+        self._verify(failed, report)
         self.add_bytes(REFERENCES, msgspec.json.encode(self._references))
 
     def add_platform_directory(self, root: Path, entries: list[Entry]) -> dict[str, str]:
@@ -195,19 +202,21 @@ class CutArchive(Archive):
                     report.changed.append(name)
                     self.has_missed_changes |= not self._is_recent(listed)
 
-    def _upload(self, key: str, names: list[str], activity: str) -> Upload:
+    def _upload(self, key: str, names: list[str], activity: str, root: Path | None = None) -> Upload:
         self.progress.begin(activity)
         parent = self._known[key].snapshot if key in self._known else ""
-        paths = list(covering_paths(self._home, names))
-        return self._restic.upload(self._home, paths, [PART], parent, self.progress)
+        root = root or self._home
+        paths = list(covering_paths(root, names))
+        return self._restic.upload(root, paths, [PART], parent, self.progress)
 
-    def _failed_paths(self, upload: Upload) -> dict[str, str]:
+    def _failed_paths(self, upload: Upload, root: Path | None = None) -> dict[str, str]:
         """restic reports absolute paths, or paths relative to the snapshot's root."""
         failed = {}
+        root = root or self._home
         for path, error in upload.failed.items():
             if path in ("", "None"):
                 raise Unavailable(f"restic cannot read all files: {error}")
-            failed[path.removeprefix(f"{self._home.resolve()}/").removeprefix(f"{self._home}/").strip("/")] = error
+            failed[path.removeprefix(f"{root.resolve()}/").removeprefix(f"{root}/").strip("/")] = error
         return failed
 
     def _remember(self, key: str, upload: Upload) -> Part:
@@ -220,16 +229,15 @@ class CutArchive(Archive):
 
     def _status(self, name: str) -> os.stat_result | None:
         try:
-            return os.stat(f"{self._home}/{name}")
+            return os.stat(self._path(name))
         except OSError:
             return None
 
     def _is_recent(self, status: os.stat_result) -> bool:
         return abs(self.started_at - status.st_ctime) < RECENT_S
 
-    def _is_database(self, name: str) -> bool:
-        with open(self._home / name, "rb") as file:
-            return file.read(len(HEADER)) == HEADER
+    def _path(self, name: str) -> Path:
+        return Path(name.removeprefix(TARGETS)) if name.startswith(TARGETS) else self._home / name
 
 
 def covering_paths(root: Path, names: Collection[str]) -> Iterator[str]:

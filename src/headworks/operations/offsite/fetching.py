@@ -20,6 +20,7 @@ from headworks.operations.backup.progress import Progress
 from headworks.operations.backup.report import FALLBACK_SUFFIX
 from headworks.operations.backup.restoring import Wanted, everything, restore
 from headworks.operations.backup.selection import PLATFORM_TOPS, TOPS
+from headworks.operations.backup.stage_targets import TARGETS
 from headworks.operations.offsite.catalog import Catalog, Cut
 from headworks.operations.offsite.cut_archive import ANY_SIZE, DUMP_FILE, References
 from headworks.operations.offsite.restic import Restic
@@ -75,15 +76,15 @@ def _fetch_parts(restic: Restic, progress: Progress, wanted: Wanted, home: Path)
         if wanted is everything
         else {"/".join(name.split("/")[: 1 if name.startswith(PLATFORM_TOPS) else 3]) for name in names}
     )
+    outside = {name: names.pop(name) for name in list(names) if name.startswith(TARGETS)}
     if names:
         progress.begin("downloading files")
         with _fetch_snapshot(restic, references.files_snapshot, home, progress, trees) as part:
-            for parent, directories, _ in os.walk(part):  # the archive has the permissions of the directories
-                for path in (Path(parent, name) for name in directories):
-                    if not path.is_symlink():
-                        path.chmod(0o700)
-            for name, (size_bytes, modified_ns) in names.items():
-                _place(part, home, name, size_bytes, modified_ns)
+            _place_all(part, home, names)
+    if outside:
+        progress.begin("downloading the targets of stages")
+        with _fetch_snapshot(restic, references.targets_snapshot, home, progress) as part:
+            _place_all(part, home, outside)
     for directory, snapshot in references.bases.items():
         if wanted(directory):
             progress.begin(f"downloading {directory}")
@@ -117,9 +118,18 @@ def _fetch_snapshot(
         delete(part)
 
 
+def _place_all(part: Path, home: Path, files: dict[str, list[int]]) -> None:
+    for parent, directories, _ in os.walk(part):  # the archive has the permissions of the directories
+        for path in (Path(parent, name) for name in directories):
+            if not path.is_symlink():
+                path.chmod(0o700)
+    for name, (size_bytes, modified_ns) in files.items():
+        _place(part, home, name, size_bytes, modified_ns)
+
+
 def _place(part: Path, home: Path, name: str, size_bytes: int, modified_ns: int) -> None:
     """Move a file into the home, without what was appended to it after the instant."""
-    source = part / name
+    source = part / name.removeprefix(f"{TARGETS}/")
     status = source.lstat() if os.path.lexists(source) else None
     if status is None or not stat.S_ISREG(status.st_mode) or status.st_size < size_bytes:
         if size_bytes == ANY_SIZE:  # the report lists it

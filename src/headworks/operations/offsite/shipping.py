@@ -17,12 +17,19 @@ from headworks.errors import Conflict, Error, Unavailable
 from headworks.foundation import files
 from headworks.foundation.timeline import Moment, timeline_of
 from headworks.home import Layout
-from headworks.host.offsite_status import GRACE_S, BackupStatus, DrillStatus, Keyring, read_status, write_status
+from headworks.host.offsite_status import (
+    GRACE_S,
+    BackupStatus,
+    DrillStatus,
+    Keyring,
+    read_status,
+    record_gap,
+    write_status,
+)
 from headworks.host.service_data import record_backup
 from headworks.native.files import open_descriptor
 from headworks.native.locks import lock_file
 from headworks.operations.backup.progress import Progress
-from headworks.operations.backup.report import Report
 from headworks.operations.backup.restoring import ORIGIN
 from headworks.operations.backup.writing import Written, write_backup
 from headworks.operations.offsite.catalog import SHORT_ID_CHARS, Catalog, Cut, first_sequence, generation_of
@@ -113,7 +120,8 @@ class _Shipment:
             patience_s = min(self._settings.every_s / 2, CATCH_UP_S_MAX)
             await_local_members(Client(self._home), self._progress.announce, patience_s)
         written, cut = self._write()
-        record_cut(status, cut, _first_gap(written.report))
+        record_cut(status, cut, written.report.first_gap)
+        record_gap(self._home, status.gap)
         write_status(self._home, status)
         for data_dir in written.covered:
             record_backup(data_dir, cut.at, durable=False)
@@ -339,8 +347,3 @@ def may_continue(last_at: float, every_s: float, now: Moment) -> bool:
     wall_age_s = now.wall - last_at
     turn_s = min(2 * every_s + 10, HOLD_S_MAX)
     return 0 <= age_s < turn_s and wall_age_s < turn_s
-
-
-def _first_gap(report: Report) -> str:
-    gaps = [f"{omission.name} is missing ({omission.reason})" for omission in report.omitted if not omission.expected]
-    return next(iter([*gaps, *(f"{name} changed during the copy" for name in report.changed)]), "")

@@ -17,7 +17,7 @@ from headworks.config.known_secrets import KnownSecrets
 from headworks.errors import Error
 from headworks.foundation.timeline import timeline_of
 from headworks.host.damage_list import Damage
-from headworks.host.offsite_status import offsite_conditions
+from headworks.host.offsite_status import gap_conditions, offsite_conditions
 from headworks.host.procedures import procedure_conditions
 from headworks.host.releases.shared_paths import conflict_conditions
 from headworks.host.service_data import data_conditions
@@ -204,7 +204,7 @@ class ConditionSurvey:
             "topics": context.topics.conditions,
             "dead-letters": lambda: self._dead_letters.examine(state),
             "shared-keys": lambda: shared_key_conditions(home, context.topics.specs) if has_broker else (),
-            "backups": lambda: data_conditions(home, units, now),
+            "backups": lambda: (*data_conditions(home, units, now), *gap_conditions(home)),
             "off-site-backups": lambda: offsite_conditions(home, offsite, timeline_of(home).now()) if offsite else (),
             "certificates": lambda: certificate_conditions(home, spec, now),
             "extras": lambda: extra_conditions(home, spec),

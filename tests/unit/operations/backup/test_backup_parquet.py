@@ -14,6 +14,7 @@ from headworks.model.stage.positions import Position
 from headworks.operations.backup.archive import Archive
 from headworks.operations.backup.exclusions import Exclusions
 from headworks.operations.backup.report import Report
+from headworks.operations.backup.stage_targets import StageTargets
 from headworks.operations.backup.user_files import UserFiles
 from headworks.streams.log.record_batch import Record
 
@@ -44,7 +45,7 @@ def changed_files(home: Path, after_listing: Callable[[], object]) -> list[str]:
 
     report = Report()
     with tarfile.open(home / "backup.tar", "w") as tar:
-        UserFiles(home, BusyArchive(tar, home), report, Exclusions(report, ()), set()).save()
+        UserFiles(home, BusyArchive(tar, home), Exclusions(report, ()), set(), StageTargets(home, None, report)).save()
     with tarfile.open(home / "backup.tar") as tar:
         tar.extraction_filter = lambda member, _: member
         tar.extractall(home / "copy")

@@ -20,6 +20,7 @@ from headworks.operations.backup.exclusions import Exclusions
 from headworks.operations.backup.instant import SavedFile
 from headworks.operations.backup.report import Report
 from headworks.operations.backup.restoring import restore
+from headworks.operations.backup.stage_targets import StageTargets
 from headworks.operations.backup.user_files import UserFiles
 from headworks.store.move_state import StoreEndpoint
 from headworks.system.cluster.store.store_location import StoreLocation, save_store_location
@@ -108,7 +109,9 @@ def test_files_that_change_after_the_listing_are_reported(home: Path, tmp_path: 
     os.truncate(data / "b-trigger", 3 << 20)  # shrinks while it is read
     report = Report()
     with tarfile.open(tmp_path / "backup.tar", "w") as tar:
-        UserFiles(home, ChangingArchive(tar, tmp_path), report, Exclusions(report, ()), set()).save()
+        UserFiles(
+            home, ChangingArchive(tar, tmp_path), Exclusions(report, ()), set(), StageTargets(home, None, report)
+        ).save()
     assert report.changed == [f"{DATA}/{name}" for name in ("b-trigger", "c-modified", "d-deleted")]
     assert not report.is_complete
 

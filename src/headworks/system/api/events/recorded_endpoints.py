@@ -77,5 +77,5 @@ NOT_RECORDED = frozenset({
     # Steps of a command or deployment that is recorded as a whole.
     "POST /v1/apps/{app}/sources/prepared", "POST /v1/apps/{app}/sources/refused", "POST /v1/exec",
     "POST /v1/nodes/store/recovery", "POST /v1/nodes/topics/migration", "POST /v1/secrets",
-    "DELETE /v1/apps/{app}/readings-check", "POST /v1/releases/journals",
+    "DELETE /v1/apps/{app}/readings-check", "POST /v1/releases/journals", "POST /v1/signals/spans/save",
 })  # fmt: skip

@@ -1,8 +1,10 @@
 """Endpoints for the collection spans of sources. Read next: `system/unit_data/collection_spans.py`."""
 
+from starlette.responses import Response
+
 from headworks import names
 from headworks.errors import NotFound, Refused
-from headworks.model.signals.spans import KEEPS_STATES_PATH, NODES_PATH, PATH, CollectingSources, SignalTopic
+from headworks.model.signals.spans import KEEPS_STATES_PATH, NODES_PATH, PATH, SAVE_PATH, CollectingSources, SignalTopic
 from headworks.model.stage.specs import without_topic_options
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
@@ -17,6 +19,13 @@ async def collection_spans(context: ApiContext, http: Http) -> CollectingSources
     if not (topic := http.query_params.get("topic")):
         raise Refused("cannot list collection spans: `topic` is missing")
     return CollectingSources(context.spans.of_topic(topic))
+
+
+@endpoint("POST", SAVE_PATH, role="admin")
+async def save_spans(context: ApiContext, http: Http) -> Response:
+    """Store the collection spans now, for a backup."""
+    await context.spans.save()
+    return Response(status_code=204)
 
 
 @endpoint("GET", NODES_PATH, role="admin", numbers=("after",), nodes=True)
