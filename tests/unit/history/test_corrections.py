@@ -120,6 +120,45 @@ def test_a_load_skips_equal_rows_fills_fields_and_refuses_conflicts(history):
     assert len(history.files()) == 3
 
 
+@pytest.mark.parametrize(
+    ("edit", "corrected"),
+    [
+        (Delete(RowSelection(where="v > 9000")), []),
+        (Update(RowSelection(where="v > 9000"), {"v": "null"}), [row("a", 1, w=1)]),
+        (Update(RowSelection(where="v > 9000"), {"v": "v / 9"}), [row("a", 1, v=1111, w=1)]),
+        (Update(RowSelection(where="v > 9000"), {"key": "'b'"}), [row("b", 1, v=9999, w=1)]),
+    ],
+)
+def test_a_load_does_not_undo_a_correction(history, edit, corrected):
+    spike, others = row("a", 1, v=9999, w=1), [row("a", 2, v=2, w=2), row("c", 1, v=3)]
+    history.load(spike, others[0])
+    history.change(edit)
+    outcome = history.load(spike, *others)
+    assert outcome.skipped == 1 and "skipped 1 row that corrections have removed or changed" in outcome.warnings[0]
+    history.check(*corrected, *others)
+
+
+def test_a_load_adds_corrected_rows_with_replace_or_after_an_undo(history):
+    rows = [row("a", 1, v=1), row("b", 1, v=2)]
+    history.load(*rows)
+    history.change(Delete(EVERYTHING))
+    assert not history.load(*rows).has_effect
+    assert not history.load(rows[0], replace=True).warnings and not history.load(rows[0]).warnings
+    history.check(rows[0])
+    history.undo(3)
+    history.undo(2)
+    history.undo(1)
+    assert not history.load(*rows).warnings
+    history.check(*rows)
+
+
+def test_a_load_fills_in_other_fields_of_a_corrected_row(history):
+    history.load(row("a", 1, v=1))
+    history.change(Update(EVERYTHING, {"v": "v * 10"}))
+    history.load(row("a", 1, v=1, w=5))
+    history.check(row("a", 1, v=10, w=5))
+
+
 def test_a_load_recognizes_values_in_buffered_records_that_share_a_time(history):
     history.send(row("a", 1, v=1), row("a", 1, w=2), row(None, 1, v=3))
     assert history.load(row("a", 1, v=1, w=2), row(None, 1, v=3)).skipped == 2
@@ -238,7 +277,7 @@ def test_the_undo_of_a_retype_does_not_round_later_readings(history):
 def test_an_undo_is_refused_while_a_later_change_depends_on_it(history):
     history.load(row("a", 1, v=1), row("b", 1, v=1))
     history.change(Delete(keys("a")))
-    history.load(row("a", 1, v=2))
+    history.load(row("a", 1, v=2), replace=True)
     for number, reason in [(1, "have changed since"), (2, "have been replaced"), (9, "cannot find")]:
         with pytest.raises((Refused, NotFound), match=reason):
             history.undo(number)

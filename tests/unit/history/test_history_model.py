@@ -126,7 +126,9 @@ class Run:
         rows = [Row(*instant, self.chance.randrange(1, 4)) for instant in sorted(instants)]
         rows = [row for row in rows if row.time >= self.model.expired_ms]
         edit = Load(lambda _: [[table_of([row._asdict() for row in rows])]])
-        self.add_identified(edit, Counter(), Counter(rows))
+        corrections = (entry for entry in self.snapshot().journal.in_effect if entry.action in ("delete", "set"))
+        corrected = {row[:2] for entry in corrections for row in self.model.changes[entry.number][0]}
+        self.add_identified(edit, Counter(), Counter(row for row in rows if row[:2] not in corrected))
 
     def add_identified(self, edit, removed, incoming):
         new = Counter({row: count for row, count in incoming.items() if not self.model.rows[row]})

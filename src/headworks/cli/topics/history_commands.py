@@ -129,7 +129,7 @@ def correct(cli: CliContext, /, name: str, **choice: Any) -> None:
     "--names", type=click.File("rb"), metavar="FILE", help="A list of new names: `old,key` or `old,key,field`."
 )
 @csv_options
-@click.option("--replace", is_flag=True, help="Overwrite stored values that differ, instead of refusing the files.")
+@click.option("--replace", is_flag=True, help="Overwrite stored values that differ, and those of corrections.")
 @click.option("--fill-gaps", is_flag=True, help="The files are complete, so stop reporting the gaps in their period.")
 @click.option("--note", default="", help="The source or reason, for `hw topic history`.")
 @click.option("--yes", is_flag=True, help="Change the history instead of previewing the effect.")

@@ -6,6 +6,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 import pyarrow as pa
 
 from headworks.errors import Refused
+from headworks.foundation.sizes import pluralize
+from headworks.history.changes.corrected_rows import CorrectedRows
 from headworks.history.changes.reconciling import Contradiction, Reconciler
 from headworks.history.changes.timings import ChangeExport, on_change_periods, sampled_periods
 from headworks.history.changes.workspace import SQL_TIME, Workspace
@@ -45,7 +47,8 @@ class Load:
 
     def compute(self, workspace: Workspace) -> None:
         """See `Edit`."""
-        reconciler = Reconciler(workspace, replace=self._replace)
+        corrected = CorrectedRows(workspace)
+        reconciler = Reconciler(workspace, replace=self._replace, screen=None if self._replace else corrected)
         exports = list[ChangeExport]()
         for tables in self._read(workspace.columns.before):
             if self._interval_ms == ON_CHANGE_MS:
@@ -69,6 +72,11 @@ class Load:
             periods = on_change_periods(exports, workspace.timings)
         else:
             periods = sampled_periods(reconciler.incoming, workspace.scratch, self._interval_ms)
+        if corrected.count:
+            keys = reconciler.incoming.record_keys()
+            periods = {signal: own for signal, own in periods.items() if signal[0] in keys}
+            rows = pluralize(corrected.count, "row")
+            workspace.warnings.append(f"skipped {rows} that corrections have removed or changed; --replace loads them")
         workspace.timings = with_periods(workspace.timings, periods)
         intervals = dict.fromkeys((key, own[0].interval_ms if own else None) for (key, _), own in periods.items())
         self.intervals = Counter(interval_ms for _, interval_ms in intervals)

@@ -9,6 +9,7 @@ value only with `replace`.
 
 import time
 from collections.abc import Iterable
+from typing import Protocol
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -40,11 +41,22 @@ class Contradiction(Refused):
         self.key, self.time_ms = key, time_ms
 
 
+class Screen(Protocol):
+    """Withholds some of the new values."""
+
+    def covers(self, day: int) -> bool:
+        """Whether `apply` may have an effect on this day."""
+
+    def apply(self, day: int, fields: list[str]) -> bool:
+        """Edit the table `received`, given the table `stored`. Returns whether it has changed."""
+
+
 class Reconciler:
     """Call `receive` with all rows, and then `finish`. `period` covers them."""
 
-    def __init__(self, workspace: Workspace, *, replace: bool) -> None:
+    def __init__(self, workspace: Workspace, *, replace: bool, screen: Screen | None = None) -> None:
         self._workspace, self._database, self._replace = workspace, workspace.database, replace
+        self._screen = screen
         self.incoming = workspace.new_spool()
         self._names = set[str]()  # of the received columns, folded
         self.period = range(0)
@@ -78,7 +90,11 @@ class Reconciler:
         workspace = self._workspace
         stored_days = set(workspace.stored_days(self.period))
         for day in workspace.each("comparing", self.incoming.counts):
-            if day in stored_days or not self._add_if_unique(day):
+            if (
+                day in stored_days
+                or (self._screen is not None and self._screen.covers(day))
+                or not self._add_if_unique(day)
+            ):
                 self._reconcile(day)
 
     def _add_if_unique(self, day: int) -> bool:
@@ -103,6 +119,10 @@ class Reconciler:
         database.fill("received", ranked, workspace.spooled(self.incoming, day, ranked))
         self._unite_received(schema.names[2:], fields)
         workspace.read_day(day, workspace.columns.after, self.period, self._key_prefixes())
+        if self._screen is not None and self._screen.covers(day) and self._screen.apply(day, fields):
+            self.incoming.discard(day)  # the intervals of a load follow the rows that it keeps
+            for rows in database.tables(f"select * exclude ({RANK}) from received"):
+                self.incoming.add(day, rows)
         matches = "".join(
             f", bool_or(new.{identifier(name)} = stored.{identifier(name)}) as {_match(name)}" for name in fields
         )
