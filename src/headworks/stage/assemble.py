@@ -24,7 +24,7 @@ from headworks.records.typed_records import NO_TYPES
 from headworks.stage import incidents
 from headworks.stage.capture.change_relay import ChangeRelay
 from headworks.stage.capture.query_watch import QueryWatch
-from headworks.stage.dead_letters import DeadLetters
+from headworks.stage.dead_letters import DeadLetters, overwrites_in
 from headworks.stage.delivery import Delivery
 from headworks.stage.interface import Ends, Source, Target
 from headworks.stage.kafka.chain import Chain
@@ -236,7 +236,8 @@ def _dead_letters_of(route: Route) -> DeadLetters:
     is_unlisted = route.source.is_remote_topic or (is_external and route.source.name not in Topics().specs)
     report = route.report if is_unlisted else None
     marker = TABLE if SOURCES[route.source.kind].replayable else BEFORE_TOPIC
-    return DeadLetters(client, route.source_group, marker="" if route.source.in_kafka else marker, report=report)
+    marker = "" if route.source.in_kafka else marker
+    return DeadLetters(client, route.source_group, marker=marker, report=report, overwrites=overwrites_in(route))
 
 
 def cluster_of(address: Address) -> ClusterAddress | None:

@@ -80,24 +80,24 @@ def test_a_redriven_record_reaches_only_the_target_that_rejected_it(
     assert consume(broker.address, strict)[0][1].headers == (("hw-redriven", b"2"),)
 
 
-@pytest.mark.parametrize("case", ["usual", "failed reader", "compacted"])
+@pytest.mark.parametrize("case", ["usual", "all readers", "compacted"])
 def test_redrive_options_and_compaction_decide_which_units_receive_a_record(
     broker: Running, client: KafkaClient, raw: str, case: str
 ) -> None:
     if case == "compacted":
         client.change_configs(raw, {"cleanup.policy": "compact"})
     give_up(broker, raw)
-    redrive_records(client, raw, RedriveOptions(failed_reader=case != "usual"))
+    redrive_records(client, raw, RedriveOptions(all_readers=case == "all readers"))
     Topics(broker.address).write(raw, "next", "other")
     assert first(broker, raw, "cook") == "again"
-    assert first(broker, raw, "waiter") == ("next" if case == "failed reader" else "again")
+    assert first(broker, raw, "waiter") == ("next" if case == "usual" else "again")
 
 
 def test_a_redriven_record_copied_to_another_topic_reaches_all_readers(
     broker: Running, client: KafkaClient, raw: str
 ) -> None:
     give_up(broker, raw)
-    redrive_records(client, raw, RedriveOptions(failed_reader=True))
+    redrive_records(client, raw, RedriveOptions())
     client.producer().append(f"{raw}-copy", [consume(broker.address, raw)[0][1], Record(b"k", b"0")])
     assert first(broker, f"{raw}-copy", "waiter") == "again"
 

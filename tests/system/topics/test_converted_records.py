@@ -68,7 +68,7 @@ def test_readers_that_run_get_converted_records() -> None:
         assert "would be dead-lettered: cannot convert the record" in shown.err
 
         apply(test_site, "1.1", ["price", "currency"], {"1.0": WORKS})
-        assert "sent back" in test_site.hw("topic", "redrive", "orders", "--failed-reader").good().err
+        assert "sent back" in test_site.hw("topic", "redrive", "orders").good().err
         until_read('{"price":7,"currency":"EUR"} 1.1')
         until_copied = '{"price":7,"currency":"EUR"}'
         wait_for(

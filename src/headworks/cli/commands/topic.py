@@ -288,23 +288,19 @@ def reset(cli: CliContext, group: str, name: str, target: str, yes: bool) -> Non
 @click.option(
     "--every", "every_s", type=click.FloatRange(min=0), default=0.0, metavar="SECONDS", help="Delay between records."
 )
-@click.option(
-    "--all-readers",
-    is_flag=True,
-    help="Send dead letters from stages to all consumer groups (the default for programs).",
-)
-@click.option(
-    "--failed-reader", is_flag=True, help="Send dead letters from programs only to the consumer group that failed."
-)
+@click.option("--all-readers", is_flag=True, help="Send the records to all consumer groups, not only the failed one.")
+@click.option("--failed-reader", is_flag=True, expose_value=False, help="Send them only to that group (the default).")
+@click.option("--overwrite", is_flag=True, help="Also send records that newer ones have superseded, or may have.")
 @click.option(
     "--skip-undeliverable",
     is_flag=True,
-    help="Discard dead letters that never reached the topic, came from a table, or whose stage has changed.",
+    help="Discard dead letters that never reached the topic, came from a table, may be superseded, "
+    "or whose stage has changed.",
 )
 @home_option
 @click.pass_obj
 def redrive(cli: CliContext, /, name: str, **options: Any) -> None:
-    """Send dead-letter records back to their source topic."""
+    """Send dead-letter records back to the reader that failed on them."""
     name = _own_name(cli, name)
     with connected(cli.client()) as (cluster, _):
         cli.message(redrive_records(cluster, name, RedriveOptions(**options), cli.home))

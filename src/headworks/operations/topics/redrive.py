@@ -1,14 +1,15 @@
-"""`hw topic redrive`: returns dead letters to their topic; those of a stage only for the target that failed.
+"""`hw topic redrive`: returns dead letters to their topic, for the reader that has failed on them.
 
 A dedicated consumer group tracks the progress. Its offsets are committed in the transaction that writes the records, so
 each is sent exactly once, even across crashes. All dead letters are validated before the first is sent.
 
-Read next: `streams/client/dead_letters.py`.
+Read next: `streams/client/dead_letters.py`, `superseded.py`.
 """
 
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from enum import StrEnum
 from functools import cache
 from itertools import chain, islice
 from pathlib import Path
@@ -19,13 +20,14 @@ from headworks.foundation.sizes import pluralize
 from headworks.home import Layout
 from headworks.model.stage.specs import stage_of_group
 from headworks.operations.topics.records import follow_records
+from headworks.operations.topics.superseded import Supersession
 from headworks.stage.kafka import notes
 from headworks.streams.client import dead_letters
 from headworks.streams.client.dead_letter_backlog import first_pending
 from headworks.streams.client.dead_letter_topics import AFTER_REFUSAL
 from headworks.streams.client.dead_letters import DEAD, DEAD_HEADER
 from headworks.streams.client.group_offsets import short_id
-from headworks.streams.client.interface import END, KafkaClient, Transactions
+from headworks.streams.client.interface import END, KafkaClient, TopicPartition, Transactions
 from headworks.streams.client.topic_lookup import partitions_of
 from headworks.streams.declared_readers import REDRIVE_GROUP, DeclaredReaders
 from headworks.streams.log.record_batch import Record, header_text
@@ -42,7 +44,7 @@ class RedriveOptions(NamedTuple):
     every_s: float = 0.0
     all_readers: bool = False
     skip_undeliverable: bool = False
-    failed_reader: bool = False
+    overwrite: bool = False
 
 
 class Route(NamedTuple):
@@ -52,31 +54,50 @@ class Route(NamedTuple):
     group: str
 
 
+class Skip(StrEnum):
+    """Why a dead letter is not sent, as the summary puts it."""
+
+    UNDELIVERABLE = "skipped"
+    SUPERSEDED = "skipped as superseded by newer records"
+
+
 class Routes:
     """Finds the routes for the dead letters in `topic`."""
 
     def __init__(self, cluster: KafkaClient, topic: str, options: RedriveOptions, home: Path | None) -> None:
-        self._topic, self._options = topic, options
+        self.topic, self._options = topic, options
         self._readers = ReaderRegistry(home).readers if home else DeclaredReaders()
         self._is_single_node = home is not None and not (home / Layout.NODE_IDENTITY).exists()
         self._knows_readers = home is not None and (home / Layout.BROKER_READERS).exists()
         self._existing_topics = cluster.topics()
         self._committed, self._configs = cache(cluster.committed), cache(cluster.topic_configs)
+        self.supersession = Supersession(cluster, self.is_compacted)
 
-    def of(self, letter: Record) -> Route | None:
-        """The route of a dead letter. If it is undeliverable, raises Refused, or returns None when skipping."""
+    def of(self, letter: Record) -> Route | Skip:
+        """The fate of a dead letter that `supersession` has examined. Raises Refused if the user must decide."""
+        route = self.address_of(letter)
+        if isinstance(route, Skip) or self._options.overwrite:
+            return route
+        verdict = self.supersession.verdict(letter)
+        if verdict == "unknown":
+            problem = "it may overwrite a newer record in its target"
+            return self._undeliverable(letter, problem, "use --overwrite to send it anyway")
+        return Skip.SUPERSEDED if verdict == "superseded" else route
+
+    def address_of(self, letter: Record) -> Route | Skip:
+        """Like `of`, regardless of newer records."""
         source, group, offset = (header_text(letter, DEAD_HEADER + name) for name in ("topic", "group", "offset"))
-        source = source or self._topic.removesuffix(DEAD)
+        source = source or self.topic.removesuffix(DEAD)
         if header_text(letter, dead_letters.WINDOW_RESULT):
             problem = f"it is the result of a window, not a record of {source}"
-            hint = f"read it with `hw topic tail {self._topic}` and write it to the target manually"
+            hint = f"read it with `hw topic tail {self.topic}` and write it to the target manually"
         elif header_text(letter, dead_letters.BEFORE_TOPIC):
             problem = f"it was rejected before it reached the topic {source}"
-            hint = f"read it with `hw topic tail {self._topic}` and submit it to the stage's source again"
+            hint = f"read it with `hw topic tail {self.topic}` and submit it to the stage's source again"
         elif header_text(letter, dead_letters.TABLE):
             problem = f"it is row {offset} of the table {source}"
-            hint = f"read the rows with `hw topic tail {self._topic}` and reinsert them with new IDs"
-        elif self._options.all_readers or not (stage_of_group(group) or self._options.failed_reader):
+            hint = f"read the rows with `hw topic tail {self.topic}` and reinsert them with new IDs"
+        elif self._options.all_readers or not group:
             return Route(source, "")
         elif stage_of_group(group) and not self._stage_reads(group, source):
             problem = f"it is for {group}, which does not read the topic {source}"
@@ -88,9 +109,12 @@ class Routes:
             hint = "restore its `to`, or use --all-readers to send it to the topic's current consumers"
         else:
             return Route(source, group)
+        return self._undeliverable(letter, problem, hint)
+
+    def _undeliverable(self, letter: Record, problem: str, hint: str) -> Skip:
         if self._options.skip_undeliverable:
-            return None
-        message = f"cannot redrive record {letter.offset} of {self._topic}: {problem}; nothing was changed"
+            return Skip.UNDELIVERABLE
+        message = f"cannot redrive record {letter.offset} of {self.topic}: {problem}; nothing was changed"
         raise Refused(message, hint=f"{hint}; {SKIP}")
 
     def may_lack_reader(self, route: Route) -> bool:
@@ -118,47 +142,68 @@ class Routes:
 
 def redrive_records(cluster: KafkaClient, name: str, options: RedriveOptions, home: Path | None = None) -> str:
     """Redrive the dead letters of a topic, and return a summary. They are checked against the readers of `home`."""
-    if options.all_readers and options.failed_reader:
-        raise Refused("cannot combine --all-readers and --failed-reader; nothing was changed", hint="choose one")
     name = name.removesuffix(DEAD)
     topic = dead_letters.topic_for(name)
     if topic not in cluster.topics():
         return f"{name} has no dead letters"
     writer = cluster.transactions(f"{REDRIVE_GROUP}.{topic}")  # aborts an earlier redrive's open transaction
     starts = first_pending(cluster, partitions_of(cluster, topic))
-    ends = cluster.offsets(list(starts), END)
-    routes, planned, checked = Routes(cluster, topic, options, home), Counter[Route | None](), dict(starts)
-    for partition, letter in islice(follow_records(cluster, dict(starts), ends), options.limit):
-        planned[routes.of(letter)] += 1
-        checked[topic, partition] = letter.offset + 1
+    routes = Routes(cluster, topic, options, home)
+    checked = _check(cluster, starts, routes, options)
     waiting: Iterator[tuple[int, Record]] = follow_records(cluster, starts, checked)
-    count, batch_size = 0, 1 if options.every_s else TRANSACTION_RECORDS_MAX
+    outcomes, batch_size = Counter[Route | Skip](), 1 if options.every_s else TRANSACTION_RECORDS_MAX
     while batch := list(islice(waiting, batch_size)):
-        if options.every_s and count:
+        if options.every_s and outcomes:
             time.sleep(options.every_s)
+        routes.supersession.scan()
         try:
-            count += _send(writer, topic, batch, routes)
+            outcomes.update(_send(writer, topic, batch, routes))
         except Refused as error:
             if len(batch) == 1:
-                message = f"{error.message}; {pluralize(count, 'earlier record')} sent back"
+                message = f"{error.message}; {pluralize(_count_sent(outcomes), 'earlier record')} sent back"
                 raise Refused(message, hint=error.hint) from error
             waiting = chain(batch, waiting)  # the topic now rejects one of them; retry singly to find it
             batch_size = 1
+    return _summary(name, outcomes, routes)
+
+
+def _check(
+    cluster: KafkaClient, starts: dict[TopicPartition, int], routes: Routes, options: RedriveOptions
+) -> dict[TopicPartition, int]:
+    """Raise Refused unless all selected dead letters can be sent or skipped. Returns the offsets after them."""
+    ends, checked = cluster.offsets(list(starts), END), dict(starts)
+    for partition, letter in islice(follow_records(cluster, dict(starts), ends), options.limit):
+        if isinstance(routes.address_of(letter), Route) and not options.overwrite:
+            routes.supersession.add(letter)
+        checked[routes.topic, partition] = letter.offset + 1
+    routes.supersession.scan()
+    for _, letter in follow_records(cluster, dict(starts), checked):
+        routes.of(letter)
+    return checked
+
+
+def _count_sent(outcomes: Counter[Route | Skip]) -> int:
+    return sum(count for outcome, count in outcomes.items() if isinstance(outcome, Route))
+
+
+def _summary(name: str, outcomes: Counter[Route | Skip], routes: Routes) -> str:
     parts = ", ".join(
-        f"{number:,} for {route.group or 'all readers'}" if route else f"{number:,} skipped"
-        for route, number in planned.items()
+        f"{count:,} for {outcome.group or 'all readers'}" if isinstance(outcome, Route) else f"{count:,} {outcome}"
+        for outcome, count in outcomes.items()
     )
     warnings = [
         f"warning: no unit of this node reads as {route.group}; unless it runs elsewhere, nobody receives its records"
-        for route in planned
-        if route and routes.may_lack_reader(route)
+        for route in outcomes
+        if isinstance(route, Route) and routes.may_lack_reader(route)
     ]
-    return "\n".join([f"{pluralize(count, 'record')} sent back to {name}{parts and ': '}{parts}", *warnings])
+    sent = pluralize(_count_sent(outcomes), "record")
+    return "\n".join([f"{sent} sent back to {name}{parts and ': '}{parts}", *warnings])
 
 
-def _send(writer: Transactions, topic: str, batch: Sequence[tuple[int, Record]], routes: Routes) -> int:
-    """Send the dead letters in one transaction, and return how many were not skipped."""
-    routed = [(letter, route) for _, letter in batch if (route := routes.of(letter))]
+def _send(writer: Transactions, topic: str, batch: Sequence[tuple[int, Record]], routes: Routes) -> list[Route | Skip]:
+    """Send the dead letters in one transaction, and return the outcome for each."""
+    outcomes = [routes.of(letter) for _, letter in batch]
+    routed = [(letter, route) for (_, letter), route in zip(batch, outcomes, strict=True) if isinstance(route, Route)]
 
     def append() -> None:
         for letter, route in routed:
@@ -177,4 +222,4 @@ def _send(writer: Transactions, topic: str, batch: Sequence[tuple[int, Record]],
     except Refused:
         writer.abort()
         raise
-    return len(routed)
+    return outcomes
