@@ -20,6 +20,7 @@ from headworks.streams.client.connect import connect
 from headworks.streams.client.overwrites import Overwrites
 from headworks.streams.client.topics import empty
 from headworks.streams.log.record_batch import Record
+from support.postgresql import postgresql
 from support.stages import catch_up, consume, stages_by_hand, values
 
 
@@ -75,6 +76,17 @@ def test_a_superseded_record_is_skipped_and_counted(shop, key):
     shop.run()
     assert shop.rows() == [(7, "shipped"), (8, "open")]
     assert shop.redrive().startswith("0 records")
+
+
+@pytest.mark.slow
+def test_a_superseded_row_stays_in_postgresql(shop):
+    with postgresql() as server:
+        shop.target = f"{server.url('postgres')}?table=orders&upsert=id"
+        shop.send((7, "open"), (8, "open"), (7, "shipped"))
+        shop.run("open")
+        assert "1 skipped as superseded" in shop.redrive()
+        shop.run()
+        assert server.ask("select string_agg(state, ' ' order by id) from orders").strip() == "shipped open"
 
 
 def test_overwrite_sends_a_superseded_record(shop):

@@ -61,7 +61,7 @@ def flush_archives(here: Site, folder: Path, count: int) -> list[list[tuple[str,
 def assert_every_row(here: Site, folder: Path) -> None:
     """Each target has each record of the topic once."""
     here.hw("stop", "pumps").good()
-    count = len(here.hw("topic", "tail", "readings", "-n", "100000", "--json").good().out.splitlines())
+    count = len(here.hw("topic", "tail", "readings", "--from", "earliest", "--json").good().json["records"])
     wait_for(lambda: table_rows(folder) >= count, "the last readings")
     rows, other_rows = flush_archives(here, folder, count)
     assert table_rows(folder) == len(rows) == len(set(rows)) == count
