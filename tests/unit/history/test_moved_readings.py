@@ -125,7 +125,7 @@ def test_outages_move_with_shifted_readings(plant):
 def test_a_shift_moves_loaded_and_live_periods_alike(plant, key, interval_ms, where, hours):
     plant.correct("ab", time="time + interval 2 day")
     rows = [row(key, day, v=-day) for day in (1.25, 1.75, 2.25)]
-    plant.history.change(Load(lambda _: [[table_of(rows)]], interval_ms=interval_ms))
+    plant.history.change(Load(lambda _: [[table_of(rows)]], replace=True, interval_ms=interval_ms))
     before = plant.valid(key)
     plant.correct(key, where=where, time=f"time + to_hours({hours})")
     assert plant.valid(key) == [(start + hours / 24, end + hours / 24, *rest) for start, end, *rest in before]
