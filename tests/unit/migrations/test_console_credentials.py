@@ -161,9 +161,9 @@ def test_the_old_file_is_imported_after_corrupt_grants_are_set_aside(tmp_path: P
     assert registry.damaged_file.read_text() == "{"
 
 
-def test_a_restore_suspends_only_the_grants_of_hw_access(tmp_path: Path) -> None:
+def test_a_restore_suspends_the_imported_tokens_too(tmp_path: Path) -> None:
     write_grants_of_060(tmp_path)
     write_old_file(tmp_path, entry("wall"))
     (tmp_path / Layout.RESTORE_ID).write_text("1")
     import_console_credentials(tmp_path, NOW)
-    assert accepted(tmp_path, "wall", "door", "ann") == ["wall"]
+    assert accepted(tmp_path, "wall", "door", "ann") == []
