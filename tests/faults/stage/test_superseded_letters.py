@@ -3,6 +3,7 @@
 import json
 import sqlite3
 import threading
+import time
 import uuid
 from collections.abc import Iterator
 from contextlib import closing
@@ -168,3 +169,35 @@ def test_compaction_keeps_the_newer_record(shop, compacted):
     shop.redrive()
     shop.run()
     assert values(shop.address, shop.target)[-1]["state"] == ("shipped" if compacted else "open")
+
+
+def dead_letter(shop, records, failed, *fields):
+    """Write records, and dead-letter some of them for a reader that overwrites by these fields."""
+    shop.client.producer().append(shop.topic, records)
+    stored = [record for _, record in consume(shop.address, shop.topic)]
+    with closing(DeadLetters(connect(shop.address), "cook", overwrites=Overwrites(fields))) as dead:
+        dead.add(shop.topic, 0, [(stored[offset], "no") for offset in failed])
+
+
+def test_the_record_key_and_time_can_identify_a_row(shop):
+    now_ms = round(time.time() * 1000)
+    instants = [(b"a", 0), (b"a", 1), (b"b", 0), (b"a", 0), (b"c", 1)]
+    dead_letter(shop, [Record(key, b'{"n": 1}', (), now_ms + ms) for key, ms in instants], [0, 1, 2], "key", "time")
+    assert shop.redrive().endswith("1 skipped as superseded by newer records, 2 for cook")
+
+
+def test_the_search_begins_at_the_oldest_dead_letter(shop):
+    dead_letter(shop, [Record(None, b'{"id": %d}' % id) for id in (7, 7, 8)], [0, 2], "id")
+    assert shop.redrive().endswith("1 skipped as superseded by newer records, 1 for cook")
+
+
+def test_a_copy_for_another_reader_supersedes_nothing(shop):
+    recipient = (("hw-redriven-for", f"{shop.topic} waiter".encode()),)
+    dead_letter(shop, [Record(None, b'{"id": 7}'), Record(None, b'{"id": 7}', recipient)], [0], "id")
+    assert shop.redrive().endswith(": 1 for cook")
+
+
+def test_the_user_decides_about_a_record_without_the_key_fields(shop):
+    dead_letter(shop, [Record(b"k", b'{"number": 7}'), Record(b"k", b'{"id": 7}')], [0], "id")
+    with pytest.raises(Refused, match="may overwrite a newer record"):
+        shop.redrive()

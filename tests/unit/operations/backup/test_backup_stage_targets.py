@@ -173,3 +173,13 @@ def test_a_backup_file_names_the_skipped_files_and_its_secrets(plant: Plant) -> 
     assert [omission["name"] for omission in backup["omitted"]] == [f"archive, notes.txt in {plant.folder}"]
     with tarfile.open(plant.folder / "backup.tar") as archive:
         assert b"contains the secrets" in archive.extractfile(DESCRIPTION).read()
+
+
+def test_the_other_targets_are_restored_after_one_that_was_not_saved(plant: Plant) -> None:
+    plant.declare()
+    plant.database.unlink()
+    plant.database.symlink_to("plant.db")
+    plant.back_up()
+    shutil.rmtree(plant.folder)
+    assert plant.restore()
+    assert plant.messages == [f"restored {plant.archive}"]
