@@ -8,6 +8,7 @@ from pathlib import Path
 from headworks.config.inline_secrets import has_literal_password
 from headworks.config.secrets import expand_url
 from headworks.connector_api.plaintext import admit_stage_address
+from headworks.connector_api.registry import local_path
 from headworks.connector_api.stage_ends import has_end
 from headworks.errors import Error, Refused
 from headworks.foundation.plaintext import crosses_network, has_credentials, hosts_of
@@ -60,6 +61,11 @@ def _loses_kafka_password(unit: UnitSpec) -> bool:
     return "password=" in unit.streams and not is_known_user
 
 
+def _has_target_outside_home(unit: UnitSpec) -> bool:
+    targets = unit.stage.targets if unit.stage else ()
+    return any(local_path(target) and not re.search(r"\$\{(data_dir|home)\}", target) for target in targets)
+
+
 _UNITS: dict[str, Callable[[UnitSpec], object]] = {
     "PostgreSQL must present a trusted certificate. Add `sslrootcert=FILE` or `sslmode=prefer` before you update.": (
         _has_unverified_database
@@ -86,6 +92,7 @@ _UNITS: dict[str, Callable[[UnitSpec], object]] = {
             unit.umask is None and (unit.log_file or has_end(unit, "to", lambda target: target.scheme.is_local))
         )
     ),
+    "backups include its local targets, and grow accordingly. To omit one, exclude its path.": _has_target_outside_home,
     "if the unit uses `shared` paths or `${data_dir}`, its next deployment needs `per_node_files: true`.": (
         lambda unit: not unit.stage and unit.node and (unit.node.every or may_move(unit.node))
     ),

@@ -17,6 +17,7 @@ from headworks.signals.collection_log import CollectionLog
 from support.cli import Site, site
 from support.docs import ROOT, blocks
 from support.modbus_fleet import Fleet, modbus_fleet
+from support.ports import free_port
 from support.waiting import wait_for
 
 TABLES = '  tables: {from: readings, to: ["sqlite:plant.db?table=rows", "parquet:archive/"]}\n'
@@ -25,7 +26,8 @@ TABLES = '  tables: {from: readings, to: ["sqlite:plant.db?table=rows", "parquet
 def plant_text(fleet: Fleet) -> str:
     hosts = ", ".join(f"pump-{number}=127.0.0.1:{port}" for number, port in enumerate(fleet.ports, 1))
     text, count = re.subn(r"hosts: \[.*\]", f"hosts: [{hosts}]", blocks(ROOT / "README.md")[0].text)
-    assert count == 1
+    text, destinations = re.subn(r"smtp://[\w.]+", f"smtp://127.0.0.1:{free_port()}", text)
+    assert (count, destinations) == (1, 1)
     return text.replace("stages:\n", f"stages:\n{TABLES}")
 
 
