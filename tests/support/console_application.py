@@ -2,13 +2,28 @@
 
 import asyncio
 import json
+import socket
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 from headworks.client import Client
 from headworks.console.application import Application
 from headworks.console.settings import Proxy, Settings
+from headworks.foundation.local_users import Caller
+
+
+@contextmanager
+def own_connection() -> Iterator[dict[str, Caller]]:
+    """The ASGI state of a request from this process."""
+    with (
+        socket.create_server(("127.0.0.1", 0)) as server,
+        socket.create_connection(server.getsockname()),
+        server.accept()[0] as accepted,
+    ):
+        yield {"caller": Caller(accepted)}
 
 
 def call(home: Path, method: str, target: str, body: Any = (), **headers: str) -> tuple[int, dict[str, Any]]:
@@ -29,6 +44,6 @@ def call(home: Path, method: str, target: str, body: Any = (), **headers: str) -
     async def send(message: Any) -> None:
         sent.append(message)
 
-    with ThreadPoolExecutor() as pool:  # Playwright may be running an event loop in this thread
-        pool.submit(asyncio.run, application.asgi()(scope, receive, send)).result()
+    with own_connection() as state, ThreadPoolExecutor() as pool:  # Playwright may have an event loop in this thread
+        pool.submit(asyncio.run, application.asgi()({**scope, "state": state}, receive, send)).result()
     return sent[0]["status"], json.loads(sent[1]["body"])

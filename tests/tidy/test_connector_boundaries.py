@@ -34,8 +34,8 @@ OTHER_MEANINGS = {
     "sqlite": ("config/building/policies.py", "host/smoke_tests/"),  # SQL probes
     "parquet": ("config/recipes/backup_task.py", "operations/offsite/attachments.py"),  # backups on S3
 }
-# Scripts that run servers, and lists of package extras
-EXEMPT = ("recipes/", "cli/commands/init.py", "config/needed_extras.py")
+# Scripts that run servers, lists of package extras, and the upgrade notes of one release
+EXEMPT = ("recipes/", "cli/commands/init.py", "config/needed_extras.py", "migrations/default_notes.py")
 _STRING_TESTS = ("startswith", "removeprefix", "get")
 
 

@@ -93,7 +93,7 @@ COMMANDS: dict[str, dict[str, tuple[str, str]]] = {
         "topic": ("topic", "Manage topics, and produce or consume records."),
         "stage": ("stage", "Preview, replay and recompute stages."),
         "query": ("query", "Run a SQL query over topics and their history."),
-        "report": ("report", "Show, export or mail totals per shift, day or month."),
+        "report": ("report", "Show, export or send totals per shift, day or month."),
         "plugin": ("plugin", "Install, list and remove plugins for stages."),
         "schema-registry": ("schema_registry", "Serve a schema registry for Kafka clients."),
         "values": ("values", "List devices, and show or set live values."),

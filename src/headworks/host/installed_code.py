@@ -27,6 +27,7 @@ BROKER = (
     "home.py",
     "names.py",
     "foundation/latest_by_name.py",
+    "foundation/local_users.py",
     "foundation/procfs.py",
     "foundation/regexes.py",
     "foundation/relay.py",

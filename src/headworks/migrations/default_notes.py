@@ -51,7 +51,7 @@ def _has_remote_check_with_secret(unit: UnitSpec) -> bool:
     return any(
         name.lower() == "authorization" or has_credentials(value)
         for probe in probes
-        if probe.kind == "http" and crosses_network(hosts_of(probe.target))
+        if probe.kind == "http" and crosses_network(hosts_of(str(probe.target)))
         for name, value in probe.headers.items()
     )
 

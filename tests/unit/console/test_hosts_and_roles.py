@@ -1,7 +1,6 @@
 """The hosts that the console accepts, and the roles of users behind a proxy."""
 
 import asyncio
-import socket
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,6 +13,7 @@ from headworks.console.guard import OwnHosts
 from headworks.console.settings import Proxy, Settings
 from headworks.errors import Denied
 from headworks.foundation.local_users import Caller
+from support.console_application import own_connection
 
 
 @pytest.mark.parametrize(
@@ -38,13 +38,8 @@ def test_the_console_recognises_its_own_host_names(listens: str, host: str, is_o
 
 @pytest.fixture
 def own_state() -> Iterator[dict[str, Caller]]:
-    """The state of a connection from this user."""
-    with (
-        socket.create_server(("127.0.0.1", 0)) as server,
-        socket.create_connection(server.getsockname()),
-        server.accept()[0] as accepted,
-    ):
-        yield {"caller": Caller(accepted)}
+    with own_connection() as state:
+        yield state
 
 
 @pytest.mark.parametrize(

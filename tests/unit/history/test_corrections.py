@@ -18,6 +18,7 @@ from headworks.history.changes import editor
 from headworks.history.changes.edits import Deduplicate, Delete, Retype, RowSelection, Update
 from headworks.history.files import day_files, journal
 from headworks.history.files.handshake import Handshake
+from headworks.history.files.recoverable_files import RecoverableFiles
 from headworks.stage.recompute.messages import Archive
 from headworks.stage.recompute.ranges import ALL_TIME
 from headworks.stage.recompute.source_input import SourceInput
@@ -292,6 +293,9 @@ def test_an_undo_is_refused_while_a_later_change_depends_on_it(history):
 def test_removed_rows_expire_with_their_day(history):
     history.archive(row("a", 1, v=1), row("a", 15, v=2))
     history.change(Update(EVERYTHING, {"v": "v * 10"}))
+    history.maintain("merge=daily&retention=10d")
+    assert len(os.listdir(history.path / ".s.correction-1")) == 4  # while the expired day can be recovered
+    RecoverableFiles(history.storage).discard()
     history.maintain("merge=daily&retention=10d")
     assert len(os.listdir(history.path / ".s.correction-1")) == 2
     omitted, discarded = history.undo(1).warnings

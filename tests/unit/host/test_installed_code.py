@@ -14,7 +14,7 @@ def test_the_broker_digest_covers_its_imports() -> None:
     root = Path(headworks.__path__[0])
     files = [file for package in ("model", "streams") for file in (root / package).rglob("*.py")]
     imports = {module or name for file in files for module, name in IMPORT.findall(file.read_text("utf-8"))}
-    assert imports == {Path(part).stem for part in BROKER}
+    assert imports | {"procfs"} == {Path(part).stem for part in BROKER}  # which `local_users` imports
 
 
 def test_console_assets_count_as_code(tmp_path: Path) -> None:

@@ -7,6 +7,8 @@ own session, so closing the terminal, losing the connection or killing `hw` stop
 Read next: `operations/platform_start.py`, `top.py` (the view).
 """
 
+from __future__ import annotations
+
 import os
 import shlex
 import sys
