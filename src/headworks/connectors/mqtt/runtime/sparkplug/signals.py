@@ -13,7 +13,7 @@ from headworks.connectors.mqtt.runtime.sparkplug.messages import Malformed
 from headworks.connectors.mqtt.runtime.sparkplug.node_clock import JITTER_MS_MAX, NodeClock
 from headworks.connectors.mqtt.runtime.sparkplug.payloads import Leaf, Value
 from headworks.model.records.field_types import FLOAT64, TEXT, FieldType
-from headworks.model.signals.validity import quality_named
+from headworks.model.signals.validity import Quality, quality_named
 from headworks.records.event_order import HISTORICAL, STILL_CURRENT
 from headworks.records.typed_records import types_header
 from headworks.stage.signals.device_time import ARRIVAL_TYPES, stamp
@@ -23,20 +23,31 @@ GOOD, NULL, SEQUENCE_GAP, UNCERTAIN_TIME = "Good", "BadNoValue", "UncertainSeque
 _STALE_CODE = 500
 _OVERTAKEN_MS_MAX = 1000  # by which a birth may be later than a change that it does not include
 _YEAR_10000_MS = 253_402_300_800_000
+_IGNITION_GOOD = (2,)  # write pending; its other good codes are those of OPC DA, or bad in the specification
 _TEXTS = dict.fromkeys(("text", "quality", "status", "device", "metric", "unit"), TEXT)
 _HEADERS = types_header({"value": FLOAT64, "source_time": FieldType("timestamptz")} | _TEXTS | ARRIVAL_TYPES)
 
 
 def status_of(leaf: Leaf, value: Value) -> str:
-    """The specification has the quality codes 0, 192 and 500. Nodes also pass on those of OPC DA."""
-    code = leaf.quality
-    if code is not None and not (192 <= code < 256 or 64 <= code < 128):
-        return "BadStale" if code == _STALE_CODE else "BadQuality"
+    """The status of a metric, in the style of OPC UA."""
+    quality = "good" if leaf.quality is None else _quality_of(leaf.quality)
+    if quality == "bad":
+        return "BadStale" if leaf.quality == _STALE_CODE else "BadQuality"
     if value is None:
         return NULL
     if isinstance(value, float) and not math.isfinite(value):
         return "BadOutOfRange"
-    return GOOD if code is None or code >= 192 else "UncertainQuality"
+    return GOOD if quality == "good" else "UncertainQuality"
+
+
+def _quality_of(code: int) -> Quality:
+    """The specification has the codes 0, 192 and 500. Nodes also pass on those of OPC DA and of Ignition.
+
+    In Ignition 8, the two highest of 32 bits give the class.
+    """
+    if 192 <= code < 256 or code in _IGNITION_GOOD:
+        return "good"
+    return "uncertain" if 64 <= code < 128 or code >> 30 == 1 else "bad"
 
 
 @dataclass(slots=True)
