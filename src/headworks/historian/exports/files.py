@@ -47,7 +47,7 @@ def file_content(
     export: Export, table: SignalTable, file_format: str, redactor: Redactor
 ) -> Generator[str, None, bytes]:
     """The reader has redacted the values. Raises Refused if the file is too large."""
-    output, headings = io.BytesIO(), [export.time_heading, *map(redactor.known, export.headings)]
+    output, headings = io.BytesIO(), [export.time_heading, *map(redactor.known, export.value_headings)]
     _check_texts(table, TEXT_BYTES_MAX if file_format == "xlsx" else BODY_BYTES_MAX)
     if file_format == "xlsx":
         yield from _write_workbook(output, export, table, headings, redactor)
@@ -105,6 +105,7 @@ def _facts(export: Export, table: SignalTable) -> Iterator[tuple[str, str]]:
         yield "Rows", "One for each change of any signal, with the values that are valid from then on"
     else:
         yield "Rows", f"One for each interval ({export.every}), with {_METHODS[export.method]}"
+        yield "Coverage", "The share of the interval in which the least complete signal was valid"
     yield "Empty cells", "The signal has no valid value"
     for signal, heading in zip(export.signals, export.headings, strict=True):
         node = signal.node and f", node {signal.node}"

@@ -7,8 +7,9 @@ A reading holds its value for as long as it is valid, as in reports, so their me
 from array import array
 from bisect import bisect_left, bisect_right
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import reduce
+from itertools import pairwise
 from math import gcd, inf, isnan, nan
 from typing import Protocol
 
@@ -148,6 +149,35 @@ class _Intervals:
         if self._open is not None:
             self._values[self._index] = self._open.result()
         return self._values
+
+
+class ValidTime:
+    """The milliseconds of each interval in which a signal is valid."""
+
+    def __init__(self, edges_ms: Sequence[int]) -> None:
+        self._edges_ms = edges_ms
+        self._valid_ms = array("q", [0]) * (len(edges_ms) - 1)
+        self._start_ms = self._end_ms = edges_ms[0]  # of the last segments that follow each other without a gap
+
+    def add(self, segments: Iterable[Segment]) -> None:
+        """Continue with the next segments."""
+        for start_ms, end_ms, _, _, _ in segments:
+            if start_ms != self._end_ms:
+                self._count()
+                self._start_ms = start_ms
+            self._end_ms = end_ms
+
+    def _count(self) -> None:
+        edges_ms, start_ms, end_ms = self._edges_ms, self._start_ms, self._end_ms
+        first, end = bisect_right(edges_ms, start_ms) - 1, bisect_left(edges_ms, end_ms, hi=len(self._valid_ms))
+        for index in range(max(first, 0), end):
+            self._valid_ms[index] += min(end_ms, edges_ms[index + 1]) - max(start_ms, edges_ms[index])
+
+    def shares(self, now_ms: int) -> Iterator[float]:
+        """Finish, and return the valid share of each interval's elapsed time. It is rounded down to 0.01 %."""
+        self._count()
+        for valid_ms, (start_ms, end_ms) in zip(self._valid_ms, pairwise(self._edges_ms), strict=True):
+            yield valid_ms * 10_000 // max(1, min(end_ms, now_ms) - start_ms) / 10_000
 
 
 class Interpolation:

@@ -20,6 +20,7 @@ from headworks.historian.exports.resampling import (
     Changes,
     Interpolation,
     Resampler,
+    ValidTime,
     resampler_for,
     summary_width_ms,
     value_of_run,
@@ -84,7 +85,7 @@ class Column(NamedTuple):
 
 
 class SignalTable(NamedTuple):
-    """Booleans are 0 and 1, and an invalid value is None."""
+    """Booleans are 0 and 1, and an invalid value is None. Intervals have a last column with their coverage."""
 
     times_ms: Sequence[int]
     columns: Sequence[Column]
@@ -130,6 +131,7 @@ class _Attempt:
         if export.edges_ms is not None and export.method != "interpolate":
             self._summary_width_ms = summary_width_ms(export.edges_ms)
         self._warnings = list[str]()
+        self._coverage = array("d", [1.0]) * len(export.edges_ms[1:] if export.edges_ms else ())  # of the worst signal
         self.columns = dict[int, Column]()
 
     def run(self) -> Generator[None, None, SignalTable]:
@@ -152,7 +154,7 @@ class _Attempt:
             elif not column.is_kind_known:
                 self._warnings.append(f"the interval of {heading} is unknown, so each value lasts until the next one")
         if export.edges_ms is not None:
-            return SignalTable(export.edges_ms[:-1], columns, self._warnings)
+            return SignalTable(export.edges_ms[:-1], [*columns, Column(self._coverage, None, True)], self._warnings)
         times_ms = yield from self._joint_times([item.values for item in columns if isinstance(item.values, Changes)])
         return SignalTable(times_ms, columns, self._warnings)
 
@@ -196,12 +198,15 @@ class _Attempt:
         else:
             target = resampler_for(export.method, export.edges_ms, signal_type, number_of)
         is_kind_known = True
+        valid_time = ValidTime(export.edges_ms) if export.edges_ms else None
         if self._summary_width_ms and texts is None:
             parts = reader.summarised_segments(signal, self._summary_width_ms, partial(value_of_run, export.method))
         else:
             parts = reader.segments(signal)
         for segments in parts:
             target.add(segments)
+            if valid_time:
+                valid_time.add(segments)
             if isinstance(target, Changes):
                 export.limits.check(len(target.times_ms), len(export.signals))
             is_kind_known = is_kind_known and all(segment.kind != "unknown" for segment in segments)
@@ -210,6 +215,8 @@ class _Attempt:
             yield
         if isinstance(target, Changes):  # as in a trend, although its source has yet to confirm the last seconds
             target.hold_if(reader.validity_of(signal).awaits_news)
+        if valid_time:
+            self._coverage = array("d", map(min, self._coverage, valid_time.shares(reader.period.stop)))
         values = target if isinstance(target, Changes) else target.finish()
         self.columns[position] = Column(values, texts, is_kind_known)
         return not (isinstance(target, Interpolation) and target.awaits_reading_at(reader.period.stop))

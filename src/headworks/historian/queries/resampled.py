@@ -134,7 +134,7 @@ def write_table(client: Client, request: ExportRequest, path: Path, progress: Ca
     export = checked(request, applied_spec(client), LIMITS, time.time())
     table = finished(read_table(export, Histories(client).open), progress)
     types = [pa.float64() if column.texts is None else pa.string() for column in table.columns]
-    schema = pa.schema([(TIME, parquet_columns.TIME), *zip(export.headings, types, strict=True)])
+    schema = pa.schema([(TIME, parquet_columns.TIME), *zip(export.value_headings, types, strict=True)])
     with pq.ParquetWriter(path, schema) as writer:
         for times_ms, columns in table.parts():
             writer.write_table(pa.table([list(times_ms), *columns], schema=schema))
