@@ -1,6 +1,6 @@
 """The syntax of `fields` for sources that have none of their own, and for CSV files. Pure.
 
-    NAME: [PATH] [TYPE] [* FACTOR] [± OFFSET] [null=A|B] [zone=ZONE] [format=FORMAT] [age=DURATION]
+    NAME: [PATH] [TYPE] [* FACTOR] [± OFFSET] [null=A|B] [zone=ZONE] [format=FORMAT] [age=DURATION] [good=A|B]
 
 Read next: `stage/transforms/fields.py`, which applies the rules.
 """
@@ -15,6 +15,7 @@ from headworks.connector_api.declaration import FieldProblem
 from headworks.foundation.durations import duration
 from headworks.model.records.field_types import FLOAT64, FRACTIONAL, INTEGER_BITS, TEXT, FieldType, parse_type
 from headworks.model.signals.device_values import UNITS_PER_S, parse_zone
+from headworks.model.signals.validity import QUALITY, quality_text
 from headworks.model.stage.specs import Address
 
 FIELDS_MAX, DEFINITION_CHARS_MAX = 900, 1000
@@ -44,6 +45,7 @@ class FieldRule(NamedTuple):
     zone: tzinfo | None = None
     pattern: str = ""
     age_s_max: float | None = None
+    good: tuple[str, ...] = ()  # the codes of `quality` that are good; all others are bad
 
     @property
     def is_scaled(self) -> bool:
@@ -120,8 +122,14 @@ def _with_option(rule: FieldRule, option: str, value: str) -> FieldRule:
     if option == "null":
         return rule._replace(nulls=(*rule.nulls, *map(_unquoted, value.split("|"))))
     allowed = ["null", *("zone", "format") * (rule.type == TIMESTAMPTZ), *("age",) * (rule.name == "time")]
+    if rule.name.lower() == QUALITY:
+        allowed.append("good")
     if option not in allowed:
         raise ValueError(f"`{option}` is not an option of this field; allowed: {', '.join(allowed)}")
+    if option == "good":
+        if not value:
+            raise ValueError("`good` has no codes; list them, as in `good=192|216`")
+        return rule._replace(good=(*rule.good, *map(quality_text, map(_unquoted, value.split("|")))), type=TEXT)
     value = _unquoted(value)
     if option == "zone":
         return rule._replace(zone=parse_zone(value))

@@ -1,83 +1,200 @@
-"""Carries the invalidity of a reading into the records that are derived from it. Pure.
+"""Rates the fields of a record, and carries that rating into the records that are derived from it. Pure.
+
+The rating is decided where a reading enters, and stored in headers. `rating_of` is the only reader of these, and also
+rates the records that have passed no such place. `history/files/invalid_rows.py` is its counterpart for archived rows.
 
 `select level * 100 as cm` drops the field `quality`, and would turn a failed sensor's 0 into a valid one. Values stay
 as the query makes them, so the doubt travels in a header. Read first: `model/signals/validity.py`.
 """
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from itertools import chain
+from operator import itemgetter
+from typing import Any
 
 from headworks.model.signals.validity import (
+    GOOD,
     INVALID_HEADER,
     PARTIAL_HEADER,
     QUALITY,
     QUALITY_HEADER,
+    RATED_HEADER,
+    UNCERTAIN_HEADER,
     Quality,
+    Rating,
     declared_quality,
     invalid_fields,
     invalid_header,
-    quality_of_values,
+    quality_named,
+    quality_text,
+    worst,
 )
-from headworks.records.frames import Frame
-from headworks.records.typed_records import decode_fields, encode_exact
+from headworks.records.typed_records import TYPES_HEADER, decode_fields, encode_exact
 from headworks.streams.log.record_batch import Headers, Record
+from headworks.streams.log.record_columns import RecordColumns
 
 PARTIAL = PARTIAL_HEADER, b"1"
-_NOT_GOOD = re.compile(rb'(?:uality|UALITY)"\s*:\s*"(?![Gg]ood)')
+_RATING_HEADERS = frozenset({QUALITY_HEADER, INVALID_HEADER, UNCERTAIN_HEADER, RATED_HEADER})
+_OTHER_THAN_GOOD = rb'"(?<="[qQ].{7})\s*:\s*(?:"(?![Gg]ood)|[-\df])'
+_NOT_GOOD = re.compile(b"uality" + _OTHER_THAN_GOOD)  # a literal prefix makes the search several times as fast
+_NOT_GOOD_IN_CAPITALS = re.compile(b"UALITY" + _OTHER_THAN_GOOD)
+_ONLY_NULLS = re.compile(rb'\{(?:\s*+"[^"]*+"\s*+:\s*+null\s*+,?+)++\}')
 _EXACTLY_BAD = re.compile(rb'(?:uality|UALITY)"\s*:\s*"bad"')
+_name = itemgetter(0)
 
 
-def is_rated_down(record: Record) -> bool:
-    """A quick test, which every record passes that has bad quality or invalid fields."""
-    return bool(_NOT_GOOD.search(record.value or b"")) or any(name == INVALID_HEADER for name, _ in record.headers)
+def rating_of(record: Record) -> Rating:
+    """The validity of a record's fields. Text in place of a number is left to the code that expects the number."""
+    value = record.value or b""
+    if not (_may_be_rated_down(value) or _ONLY_NULLS.match(value) or _has_rating(record.headers)):
+        return GOOD
+    headers, fields = dict(record.headers), decode_fields(value) or {}
+    declared, nulls = declared_quality(fields), _nulls_in(fields)
+    invalid = invalid_fields(headers.get(INVALID_HEADER) or b"[]")
+    uncertain = invalid_fields(headers.get(UNCERTAIN_HEADER) or b"[]")
+    if is_rated(declared, record.headers):
+        declared = None
+    elif TYPES_HEADER not in headers:  # no stage has filled in a null
+        invalid += nulls if record.key and len(nulls) == len(fields) else ()
+    elif declared == "bad" and nulls:  # a poll or a subscription; any other stage would have set `QUALITY_HEADER`
+        declared = None
+        invalid += nulls
+    quality = worst(quality_named(declared), inherited_quality(record.headers))
+    return Rating(quality, frozenset(map(str.casefold, invalid)), frozenset(map(str.casefold, uncertain)))
+
+
+def ratings_of(records: Sequence[Record]) -> dict[int, Rating]:
+    """The ratings other than `GOOD`, by position. A healthy batch needs only a few searches."""
+    columns = RecordColumns.of(records)
+    values = b"\0".join(filter(None, columns.values))
+    headers = columns.headers[:1] if columns.has_same_headers else set(columns.headers)
+    may_be_null = b"null" in values and _ONLY_NULLS.search(values)
+    if not (may_be_null or _may_be_rated_down(values) or _has_rating(chain.from_iterable(headers))):
+        return {}
+    return {index: rating for index, rating in enumerate(map(rating_of, records)) if rating != GOOD}
 
 
 def has_doubt(values: Iterable[bytes | None]) -> bool:
     """Whether any of these values may have another quality than good."""
-    return bool(_NOT_GOOD.search(b"\0".join(filter(None, values))))
+    return _may_be_rated_down(b"\0".join(filter(None, values)))
 
 
-def rated_down(records: Sequence[Record]) -> Iterator[int]:
-    """The positions of the records that have another quality than good. Most batches need only one search."""
-    if has_doubt([record.value for record in records]):
-        yield from (index for index, record in enumerate(records) if _NOT_GOOD.search(record.value or b""))
+def _may_be_rated_down(values: bytes) -> bool:
+    return bool(_NOT_GOOD.search(values) or _NOT_GOOD_IN_CAPITALS.search(values))
 
 
-def with_doubt_of(source: Record, result: Record, *, is_void: bool = False, has_marker: bool = False) -> Record:
-    """Mark a result with the quality of its source or, if only some values of that are invalid, mark its nulls.
+def _has_rating(headers: Iterable[tuple[str, bytes | None]]) -> bool:
+    return not _RATING_HEADERS.isdisjoint(map(_name, headers))
 
-    It `is_void` if the query has computed with text, and `has_marker` if it has read an outage marker as null.
+
+def _nulls_in(fields: Mapping[str, Any]) -> list[str]:
+    return [name for name, value in fields.items() if value is None]
+
+
+def is_rated(declared: Any, headers: Headers) -> bool:
+    """Whether the headers have replaced a record's own quality. They do not if a later stage has changed it."""
+    return declared is not None and (RATED_HEADER, quality_text(declared).encode()) in headers
+
+
+def poll_headers(quality: Quality, invalid: Collection[str], uncertain: Collection[str] = ()) -> Headers:
+    """The rating of a poll whose `quality` is that of its worst field."""
+    lists = {INVALID_HEADER: invalid, UNCERTAIN_HEADER: uncertain}
+    headers = [(header, invalid_header(names).encode()) for header, names in lists.items() if names]
+    return (*headers, (RATED_HEADER, quality.encode())) if headers else ()
+
+
+def with_nulls_marked(messages: Sequence[Record]) -> Sequence[Record]:
+    """List the nulls that devices have sent, which a column cannot tell from missing fields."""
+    if b"null" not in b"\0".join(filter(None, RecordColumns.of(messages).values)):
+        return messages
+    return [_with_nulls_marked(message) if b"null" in (message.value or b"") else message for message in messages]
+
+
+def _with_nulls_marked(message: Record) -> Record:
+    nulls = _nulls_in(decode_fields(message.value) or {})
+    return _with_headers(message, {INVALID_HEADER: invalid_header(nulls)}) if nulls else message
+
+
+def with_doubt_of(
+    source: Record,
+    result: Record,
+    names: Collection[str] | None = None,
+    *,
+    is_void: bool = False,
+    has_marker: bool = False,
+) -> Record:
+    """Mark a result with the rating of its source, unless it has a quality of its own.
+
+    `names` has the case-folded fields from which it was computed, if they are known. It `is_void` if the query has
+    computed with text, and `has_marker` if it has read an outage marker as null.
     """
-    if (fields := decode_fields(result.value)) is None or declared_quality(fields) is not None:
+    fields, given = decode_fields(result.value) or {}, decode_fields(source.value) or {}
+    declared = declared_quality(fields)
+    if result.value is None or declared not in (None, declared_quality(given)):
         return result
-    given = decode_fields(source.value) or {}
-    quality: Quality = "bad" if is_void or inherited_quality(source.headers) == "bad" else quality_of_values(given)
-    added: dict[str, str] = {QUALITY_HEADER: quality} if quality != "good" else {}
-    has_invalid = has_marker or declared_quality(given) == "bad" or INVALID_HEADER in dict(source.headers)
-    if has_invalid and quality != "bad":
+    rating = rating_of(source)
+    if names is not None:
+        rating = Rating(rating.quality, rating.invalid.intersection(names), rating.uncertain.intersection(names))
+    quality: Quality = "bad" if is_void else worst(rating.quality, "uncertain" if rating.uncertain else "good")
+    added = dict[str, str]()
+    if is_rated(declared, source.headers):
+        added[RATED_HEADER] = quality_text(declared)
+    if (has_marker or rating.invalid) and quality != "bad":
         unsent = given.keys() - (decode_fields(without_missing(source).value) or {}).keys()
-        if nulls := [name for name, value in fields.items() if value is None and name not in unsent]:
+        if nulls := [name for name in _nulls_in(fields) if name not in unsent]:
             added[INVALID_HEADER] = invalid_header(nulls)
-    kept = tuple(header for header in result.headers if header[0] not in added)
-    return result._replace(headers=(*kept, *((name, text.encode()) for name, text in added.items())))
+    return rated_at_most(quality, _with_headers(result, added))
 
 
-def with_bad_values_marked(records: Sequence[Record]) -> Sequence[Record]:
-    """Mark the messages that would pass for a partly failed poll, of which only the nulls are invalid.
+def with_doubt_of_any(sources: Sequence[Record], result: Record) -> Record:
+    """Mark the result of a program that was computed from some of these records. It may have replaced a null."""
+    qualities = set(map(_overall_quality, sources))
+    if len(sources) == 1:
+        return with_doubt_of(sources[0], result, is_void=qualities == {"bad"})
+    if qualities == {"good"} or declared_quality(decode_fields(result.value) or {}) is not None:
+        return result
+    return rated_at_most("bad" if qualities == {"bad"} else "uncertain", result)
 
-    A device that sends `{"level": 999, "celsius": null, "quality": "bad"}` also doubts its level.
-    """
-    values = records.values if isinstance(records, Frame) else [record.value for record in records]
-    if not _EXACTLY_BAD.search(b"\0".join(filter(None, values))):
-        return records
-    return [_marked_bad(record) if _EXACTLY_BAD.search(record.value or b"") else record for record in records]
+
+def _overall_quality(record: Record) -> Quality:
+    rating = rating_of(record)
+    if not rating.invalid:
+        return rating.of(rating.uncertain)
+    has_value = any(value is not None for value in (decode_fields(record.value) or {}).values())
+    return worst(rating.quality, "uncertain") if has_value else "bad"
 
 
-def _marked_bad(record: Record) -> Record:
-    fields = decode_fields(record.value) or {}
-    if declared_quality(fields) != "bad" or quality_of_values(fields) == "bad" or inherited_quality(record.headers):
+def rated_at_most(quality: Quality, record: Record, invalid: Collection[str] = ()) -> Record:
+    """A record whose values have this quality or a lower one, and that lists some `invalid` fields."""
+    added = {INVALID_HEADER: invalid_header(invalid)} if invalid else {}
+    if quality != "good" and rating_of(record).quality not in (quality, "bad"):
+        added[QUALITY_HEADER] = quality
+    return _with_headers(record, added)
+
+
+def with_own_quality(result: Record) -> Record:
+    """Let a `quality` that a stage has computed apply to all fields, so that the result does not pass for a poll."""
+    if not _EXACTLY_BAD.search(result.value or b""):
+        return result
+    declared = declared_quality(decode_fields(result.value) or {})
+    return rated_at_most("bad", result) if declared == "bad" and not is_rated(declared, result.headers) else result
+
+
+def rated_as_archived(row: Record, polled_keys: Collection[str]) -> Record:
+    """Mark a record from an archive, which has not kept the header by which an unrated poll is recognized."""
+    if not _EXACTLY_BAD.search(row.value or b""):
+        return row
+    if (row.key or b"").decode(errors="replace") in polled_keys and not _has_rating(row.headers):
+        return row._replace(headers=row.headers + headers_of_poll(row.value or b""))
+    return with_own_quality(row)
+
+
+def _with_headers(record: Record, added: Mapping[str, str]) -> Record:
+    if not added:
         return record
-    return record._replace(headers=(*record.headers, (QUALITY_HEADER, b"bad")))
+    kept = tuple(header for header in record.headers if header[0] not in added)
+    return record._replace(headers=(*kept, *((name, text.encode()) for name, text in added.items())))
 
 
 def inherited_quality(headers: Headers) -> str:
@@ -98,11 +215,21 @@ def without_missing(record: Record) -> Record:
 
 
 def with_quality_field(value: bytes, headers: Headers) -> bytes:
-    """A value that declares its inherited quality itself."""
-    if (QUALITY_HEADER, b"bad") in headers or (QUALITY_HEADER, b"uncertain") in headers:
-        fields = decode_fields(value)
-        if fields and declared_quality(fields) is None:
-            return b'%b,"%b":"%b"}' % (value.rstrip()[:-1], QUALITY.encode(), inherited_quality(headers).encode())
-        if fields and inherited_quality(headers) == "bad":  # in a spelling that also covers the fields with values
-            return _EXACTLY_BAD.sub(lambda match: match[0].replace(b'"bad"', b'"Bad"'), value)
-    return value
+    """A value that shows its rating without the headers, for the device table. See `quality_of_values`."""
+    if not _has_rating(headers) or not (fields := decode_fields(value)):
+        return value
+    rating, declared = rating_of(Record(None, value, headers)), declared_quality(fields)
+    added = dict[str, str]()
+    if declared is None and rating.quality != "good":
+        added[QUALITY] = "Bad" if rating.quality == "bad" and None in fields.values() else rating.quality
+    elif rating.quality == "bad":  # in a spelling that also covers the fields with values
+        return _EXACTLY_BAD.sub(lambda match: match[0].replace(b'"bad"', b'"Bad"'), value)
+    elif declared != "bad" and (nulls := [name for name in _nulls_in(fields) if name.casefold() in rating.invalid]):
+        added[INVALID_HEADER] = invalid_header(nulls)
+    return b"%b,%b" % (value.rstrip()[:-1], encode_exact(added)[1:]) if added else value
+
+
+def headers_of_poll(value: bytes) -> Headers:
+    """The rating of a value in which `bad` beside a null concerns only the nulls, as in the device table."""
+    fields = (decode_fields(value) or {}) if _EXACTLY_BAD.search(value) else {}
+    return poll_headers("bad", _nulls_in(fields))

@@ -6,7 +6,7 @@ The spellings of bad quality and the outage markers are in `model/signals/validi
 
 from collections.abc import Container, Iterator, Mapping, Sequence
 from itertools import islice
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -15,10 +15,12 @@ from headworks.model.signals.device_readings import DeviceUpdate, LatestRecord
 from headworks.model.signals.device_values import NUMERIC
 from headworks.model.signals.devices import DeviceState
 from headworks.model.signals.validity import (
+    INVALID_HEADER,
     QUALITY,
     QUALITY_NAMES,
     Quality,
     declared_quality,
+    invalid_fields,
     is_outage_marker,
     quality_named,
     quality_of_values,
@@ -26,7 +28,7 @@ from headworks.model.signals.validity import (
 from headworks.values.types import Scalar
 
 READINGS_MAX, SHAPES_MAX, DEPTH_MAX, TEXT_CHARS_MAX = 1000, 32, 5, 200  # of one device
-_METADATA = frozenset({*QUALITY_NAMES, "arrival_time", "source_time"})
+_METADATA = frozenset({*QUALITY_NAMES, "arrival_time", "source_time", INVALID_HEADER})
 # Fields about the device or the message, which a failed sensor keeps sending. In lower case.
 _DIAGNOSTICS = frozenset(
     {"battery", "id", "last_seen", "linkquality", "rssi", "seq", "snr", "time", "timestamp", "ts", "unit", "uptime"}
@@ -47,7 +49,7 @@ class DeviceReading(msgspec.Struct, frozen=True):
 
 def is_discrete(record: LatestRecord) -> bool:
     """Whether a record has only states, such as `true`, `1` or `"OPEN"`, and no measurement."""
-    fields = _parsed(record.value)[0]
+    fields = _parsed(record.value).fields
     for value in fields.values():  # a shortcut for most measurements
         if type(value) in _NUMBERS and value not in (0, 1):
             return False
@@ -61,7 +63,7 @@ def is_word(value: Any) -> bool:
 
 def numeric_fields(value: bytes) -> frozenset[str]:
     """The fields of a record that are numbers."""
-    fields = _parsed(value)[0]
+    fields = _parsed(value).fields
     if _NUMBERS.issuperset(map(type, fields.values())):
         return frozenset(fields)
     return frozenset(name for name, item in islice(_flattened(fields), READINGS_MAX) if type(item) in _NUMBERS)
@@ -73,11 +75,11 @@ def quality_of(value: bytes, numeric: Container[str] = (), labels: Container[str
     Whatever it declares, a record is bad if it has text in a numeric field, or if it has no valid reading:
 
         {"level": null, "rssi": -65}          bad
-        {"level": null, "celsius": 20}        good, because a stage fills in null for a field that a message lacks
+        {"level": null, "celsius": 20}        bad if `level` is numeric and the device has sent that null
         {"level": null, "name": "tank-1"}     bad if `level` is numeric, or `name` is a label
         {"level": "E-17", "celsius": 20}      bad if `level` is numeric
     """
-    fields, spelling = _parsed(value)
+    fields, spelling, sent_nulls = _parsed(value)
     declared = quality_named(spelling)
     if declared == "bad" or _NUMBERS.issuperset(map(type, fields.values())):
         return declared
@@ -87,7 +89,8 @@ def quality_of(value: bytes, numeric: Container[str] = (), labels: Container[str
         return "bad" if set(values.values()) == {None} else declared
     invalid = [name for name, item in readings.items() if _is_invalid(item, is_numeric=name in numeric)]
     failed = [readings[name] for name in invalid if name in numeric]
-    if len(invalid) == len(readings) or any(item is not None for item in failed):
+    has_failed = any(name in numeric and name in sent_nulls for name in invalid)
+    if has_failed or len(invalid) == len(readings) or any(item is not None for item in failed):
         return "bad"
     return "bad" if failed and all(item is None or is_word(item) for item in readings.values()) else declared
 
@@ -100,14 +103,14 @@ def failed_fields(values: Sequence[bytes], numeric: Container[str], labels: Cont
     failed = dict[str, bool]()
     for value in values:
         is_bad = quality_of(value, numeric, labels) == "bad"
-        for name, item in islice(_flattened(_parsed(value)[0]), READINGS_MAX):
+        for name, item in islice(_flattened(_parsed(value).fields), READINGS_MAX):
             failed[name] = is_bad and name in numeric and _is_invalid(item, is_numeric=True)
     return [name for name, has_failed in failed.items() if has_failed]
 
 
 def readings_of(record: LatestRecord, header: DeviceUpdate, numeric: Container[str] = ()) -> Iterator[DeviceReading]:
     """`numeric` is as in `quality_of`."""
-    fields, spelling = _parsed(record.value)
+    fields, spelling, _ = _parsed(record.value)
     units = header.units
     if "value" in fields and isinstance(fields.get("unit"), str):
         units = units | {"value": fields.pop("unit")[:TEXT_CHARS_MAX]}
@@ -132,21 +135,29 @@ def _is_diagnostic(path: str) -> bool:
     return path.rpartition(".")[2].lower() in _DIAGNOSTICS
 
 
-def _parsed(value: bytes) -> tuple[dict[str, Any], Any]:
-    """The fields without the metadata, and the declared quality."""
+class _Parsed(NamedTuple):
+    """The fields without the metadata, the declared quality, and the nulls that `with_quality_field` has listed."""
+
+    fields: dict[str, Any]
+    quality: Any = None
+    sent_nulls: Sequence[str] = ()
+
+
+def _parsed(value: bytes) -> _Parsed:
     try:
         decoded = msgspec.json.decode(value)
     except msgspec.DecodeError, ValueError, RecursionError:
         decoded = value.decode(errors="replace")
     if not isinstance(decoded, dict):
-        return {"value": decoded}, None
+        return _Parsed({"value": decoded})
     if _METADATA.isdisjoint(decoded):
-        return decoded, None
+        return _Parsed(decoded)
     quality = declared_quality(decoded)
+    sent_nulls = invalid_fields(decoded[INVALID_HEADER]) if INVALID_HEADER in decoded else ()
     for name in _METADATA:
         if isinstance(decoded.get(name), str | None):
             decoded.pop(name, None)
-    return decoded, quality
+    return _Parsed(decoded, quality, sent_nulls)
 
 
 def _flattened(fields: Mapping[str, Any], prefix: str = "", depth: int = 1) -> Iterator[tuple[str, Scalar]]:

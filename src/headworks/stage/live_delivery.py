@@ -16,7 +16,7 @@ from headworks.connector_api.declaration import COMMIT_INTERVAL_S
 from headworks.errors import Error
 from headworks.model.signals.device_readings import CONNECTING, TopicMark
 from headworks.model.stage.positions import Position
-from headworks.records.doubtful_readings import with_bad_values_marked
+from headworks.records.doubtful_readings import with_nulls_marked
 from headworks.stage.delivery import Delivery
 from headworks.stage.interface import Ends
 from headworks.stage.kafka.topic_target import TopicTarget
@@ -89,10 +89,12 @@ class LiveSourceDelivery(Delivery):
         self.feed.send()
 
     def _apply_transform(self, partition: int, records: Sequence[Record]) -> Result:
-        result = super()._apply_transform(partition, records)
+        return super()._apply_transform(partition, self._rated(records))
+
+    def _rated(self, messages: Sequence[Record]) -> Sequence[Record]:
         if self._is_exhaustive is None:
             self._is_exhaustive = self._live_source.status().is_exhaustive
-        return result if self._is_exhaustive else result._replace(records=with_bad_values_marked(result.records))
+        return messages if self._is_exhaustive else with_nulls_marked(messages)
 
     def _open(self) -> None:
         super()._open()

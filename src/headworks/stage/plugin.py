@@ -15,6 +15,7 @@ from typing import Any
 
 from headworks import plugins
 from headworks.errors import Refused, Unavailable
+from headworks.records.doubtful_readings import ratings_of, with_doubt_of_any
 from headworks.records.typed_records import without_stale_types
 from headworks.stage.plugin_loading import PluginWatch, exception_text, load_transform
 from headworks.stage.transforms.transform import Result, value_bytes
@@ -47,13 +48,13 @@ class PluginTransform:
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
         self._watch.check()
         results, failed, name = list[Record](), dict[int, str](), self._plugin.name
-        filtered = list[int]()
+        filtered, ratings = list[int](), ratings_of(records)
         for number, record in enumerate(records):
             try:
                 with _calling:
                     returned = self._function(message_of(topic, partition, record), **self._options)
                     outputs = [without_stale_types(result, record) for result in _records_of(returned, record)]
-                results += outputs
+                results += [with_doubt_of_any([record], item) for item in outputs] if number in ratings else outputs
                 if not outputs:
                     filtered.append(number)
             except (Exception, SystemExit) as error:

@@ -24,7 +24,9 @@ class RawPayloadDelivery(LiveSourceDelivery):
     def _write_output(self, records: Sequence[Record], positions: Mapping[int, Position]) -> None:
         payloads = cast(LiveSource, self._source).payloads(self._target.written[0].offset, positions[0].offset)
         if payloads:
-            cast(TopicTarget, self._target).write_with_state(records, positions, (self._raw_topic, payloads))
+            cast(TopicTarget, self._target).write_with_state(
+                records, positions, (self._raw_topic, self._rated(payloads))
+            )
             self._after_commit(partial(self.feed.add, records))
         else:
             super()._write_output(records, positions)

@@ -15,6 +15,7 @@ from headworks.connector_api.polling.devices import resolve_stage
 from headworks.connector_api.polling.fields import PolledField, split_definition
 from headworks.drivers import Bad, Driver, DriverOption, Point, Suspect
 from headworks.model.stage.specs import StageSpec
+from headworks.records.doubtful_readings import rating_of
 from headworks.stage.polling.source import PolledSource
 from support.routes import route
 from support.waiting import wait_for
@@ -73,7 +74,9 @@ def source_of(respond, definition="int", devices=1):
 )
 def test_a_result_is_scaled_or_bad(definition, result, stored, problem):
     (record,), (_, row), _ = source_of(lambda _: {"a": result}, definition).sample()
-    assert repr(json.loads(record.value)) == repr({"a": stored, "quality": "bad" if stored is None else "good"})
+    quality = "bad" if stored is None else "uncertain" if isinstance(result, Suspect) else "good"
+    assert repr(json.loads(record.value)) == repr({"a": stored, "quality": quality})
+    assert (rating_of(record).quality, rating_of(record).of({"a"})) == ("good", quality)
     assert row[:4] == ["d0", "127.0.0.1:1", "a", definition]
     assert problem in row[-1] and bool(problem) == bool(row[-1])
 

@@ -63,6 +63,7 @@ def test_an_outage_marker_ends_a_value(history, marker, nulls):
         ("quality", "Good", "9999", "Bad", {"only": ("quality=Good",)}),
         ("q", "Good", "Pt Created", "Substituted", {"only": ("q=Good",)}),
         ("quality", "192.0", "9999", "0", {"good": ("192",)}),
+        ("quality", "192", "9999", "0", {"fields": ("v=v", "quality=good=192")}),
         ("status", "OK", "9999", "KO", {"good": ("OK",), "quality_column": "status"}),
         ("quality", "Good", "9999", "Bad", {"fields": ("v=v",)}),
         ("quality", "Good", "9999", "Bad", {"fields": ("v=v", "quality=quality")}),
@@ -101,7 +102,11 @@ def test_each_signal_of_an_instant_has_its_own_quality(history):
 
 @pytest.mark.parametrize(
     ("options", "warning"),
-    [({}, "all count as good"), ({"only": ("quality=192",)}, "hides outages"), ({"good": ("192",)}, "stored as text")],
+    [
+        ({}, "all count as uncertain"),
+        ({"only": ("quality=192",)}, "hides outages"),
+        ({"good": ("192",)}, "stored as text"),
+    ],
 )
 def test_a_load_warns_of_outages_that_it_may_hide(history, options, warning):
     content = "time,state,quality\n@00:00,on,192\n@01:00,unavailable,192\n@02:00,on,0\n"

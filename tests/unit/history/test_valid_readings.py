@@ -91,7 +91,7 @@ def test_fields_mark_the_values_that_they_turn_into_null():
     payloads = [b'{"a":1,"b":2}', b'{"a":"unknown","b":-999}', b'{"a":null,"b":2}', b'{"a":"OVER"}']
     interpreter = Interpreter({"a": "float", "b": "float null=-999"}, UTC, lambda *_: None)
     results, _, _ = interpreter.apply([Record(b"k", payload, (), START_MS) for payload in payloads])
-    assert [dict(record.headers).get("hw-invalid") for record in results] == [None, b'["a","b"]', None, b'["a"]']
+    assert [dict(record.headers).get("hw-invalid") for record in results] == [None, b'["a","b"]', b'["a"]', b'["a"]']
 
 
 def test_one_failed_register_of_a_polled_device_leaves_the_others_valid(history):

@@ -11,7 +11,7 @@ from headworks.historian.charts.request import Selection
 from headworks.historian.charts.topic_scan import TopicScanner
 from headworks.model.alarms.rules import RuleSpec
 from headworks.model.signals.device_readings import DeviceUpdate, LatestRecord
-from headworks.records.doubtful_readings import with_bad_values_marked, with_quality_field, without_missing
+from headworks.records.doubtful_readings import with_nulls_marked, with_quality_field, without_missing
 from headworks.records.sql.rows import headers_column
 from headworks.signals.readings import quality_of, readings_of
 from headworks.stage.alarms.alert_rule import AlertRule
@@ -95,8 +95,8 @@ def test_a_query_that_keeps_or_reads_the_quality_adds_no_header(sql):
 
 def test_a_bad_message_with_a_null_is_not_taken_for_a_partly_failed_poll():
     values = [b'{"level": 1, "celsius": null, "quality": "%s"}' % quality for quality in (b"good", b"bad")]
-    good, bad = with_bad_values_marked([Record(b"tank", value) for value in values])
-    assert (good.headers, bad.value) == ((), values[1])
+    good, bad = with_nulls_marked([Record(b"tank", value) for value in values])
+    assert (good.headers, bad.value) == ((("hw-invalid", b'["celsius"]'),), values[1])
     assert InvalidReadings(RuleSpec("high", when="level > 3")).is_doubtful(bad)
     latest = LatestRecord("tank", 0, with_quality_field(bad.value, bad.headers), 0, 0)
     assert {reading.quality for reading in readings_of(latest, DeviceUpdate("", 0, "", "", {}, []))} == {"bad"}
@@ -139,9 +139,9 @@ def test_a_field_that_a_message_lacks_keeps_its_current_value(sql, later, expect
 @pytest.mark.parametrize("sql", ["", "select celsius, kwh * 1 as kwh from records"])
 @pytest.mark.parametrize(
     ("later", "celsius_coverage"),
-    [({"celsius": None}, 0.5), ({"celsius": None, "door": "open"}, 0.5), (BAKING | {"celsius": None}, 1)],
+    [({"celsius": None}, 0.5), ({"celsius": None, "door": "open"}, 0.5), (BAKING | {"celsius": None}, 0.5)],
 )
-def test_a_null_in_a_partial_message_ends_only_its_own_signal(sql, later, celsius_coverage):
+def test_a_null_in_a_message_ends_only_its_own_signal(sql, later, celsius_coverage):
     records = oven(BAKING, later, sql=sql)
     cells = [cells_by_key(records, [], [measure("min", name)], 60)["tank"] for name in ("celsius", "kwh")]
     assert [cell["coverage"] for by_period in cells for cell in by_period.values()] == [celsius_coverage, 1]

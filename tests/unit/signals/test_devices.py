@@ -52,7 +52,7 @@ def keys(table: DeviceTable, **chosen: Any) -> list[str]:
     [
         (b"21.5", [("value", 21.5, "", "good")]),
         (b"ON\xff", [("value", "ON\ufffd", "", "good")]),
-        (b'{"a": {"b": [true]}, "quality": 3}', [("a.b.0", True, "", "good"), ("quality", 3, "", "good")]),
+        (b'{"a": {"b": [true]}, "quality": 3}', [("a.b.0", True, "", "uncertain"), ("quality", 3, "", "uncertain")]),
         (b'{"celsius": 2, "x": null, "quality": "bad"}', [("celsius", 2, "°C", "good"), ("x", None, "", "bad")]),
         (b'{"value":2,"text":null,"status":"Good","unit":"bar"}', [("value", 2, "bar", "good")]),
         (b'{"x": 2, "quality": "uncertain"}', [("x", 2, "", "uncertain")]),

@@ -124,7 +124,9 @@ def test_the_fingerprint_of_a_finished_period_ignores_later_spans():
         (["Device Failure", "SENSOR_FAILURE", "Out of Service", "Config Error", "Last Known Value"], "bad"),
         (["Sensor Not Accurate", "EU Units Exceeded", "Sub-Normal"], "uncertain"),
         (["uncertain", "UncertainLastUsableValue", "Questionable"], "uncertain"),
-        (["good", "Good", "GoodLocalOverride", "badge", "", None, 0, 192], "good"),
+        (["good", "Good", "GoodLocalOverride", "badge", "", None, True, 0.98], "good"),
+        ([0, 192, 192.0, "192", "0x80000000"], "uncertain"),
+        ([False, "false"], "bad"),
     ],
 )
 def test_spellings_of_quality(texts, quality):

@@ -49,6 +49,12 @@ def test_a_bad_record_or_result_is_dead_lettered(home: str, code: str) -> None:
     assert [record.value for record in result.records] == [b"2"] and list(result.failed) == [0]
 
 
+def test_the_results_of_a_plugin_inherit_bad_quality(home: str) -> None:
+    bad = given("{'value': {'watts': 0}, 'headers': {}}")._replace(headers=(("hw-quality", b"bad"),))
+    results = PluginTransform(home, "answer", {}).apply("t", 0, [bad, bad._replace(headers=())]).records
+    assert [result.headers for result in results] == [bad.headers, ()]
+
+
 def test_an_os_error_in_a_plugin_is_retryable(home: str) -> None:
     with pytest.raises(Unavailable, match="is temporarily unavailable: FileNotFoundError"):
         PluginTransform(home, "answer", {}).apply("t", 0, [given(f"open('{home}/none')")])

@@ -24,7 +24,7 @@ class Bad:
 
 @dataclass(frozen=True)
 class Suspect:
-    """A value that is stored, but causes a warning."""
+    """A value that is stored as uncertain, and causes a warning."""
 
     value: Value
     reason: str

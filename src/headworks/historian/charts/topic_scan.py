@@ -13,9 +13,9 @@ from headworks.historian.charts.extraction import QUALITY, Extract, extract
 from headworks.historian.charts.request import RECORD_TIME, Selection
 from headworks.history.series.documents import column_at, decode_documents
 from headworks.history.series.points import DEFAULT_RULES, Rules
-from headworks.history.series.record_points import node_of
+from headworks.history.series.record_points import is_void, node_of
 from headworks.history.topic_chunks import Chunk, IsMissing, OffsetRanges, chunks_in
-from headworks.model.signals.validity import declared_quality, voids_values
+from headworks.model.signals.validity import declared_quality
 from headworks.records.doubtful_readings import has_doubt, inherited_quality
 from headworks.records.event_order import RETAINED
 from headworks.records.record_fields import record_filter, redacted_record
@@ -110,13 +110,9 @@ class TopicScanner:
         is_inherited = any(map(inherited_quality, set(map(_headers, records))))
         if not is_inherited and not has_doubt(values):
             return ()
-        voided, marking_keys = list[str | None](), self._rules.null_marking_keys
-        for record, document in zip(records, documents, strict=True):
-            own = declared_quality(document) if type(document) is dict else None
-            marks_nulls = own is not None and (_key(record) or b"").decode(errors="replace") in marking_keys
-            is_void = voids_values(own or inherited_quality(_headers(record)), marks_nulls=marks_nulls)
-            voided.append("bad" if is_void else None)
-        return voided
+        declared = (declared_quality(document) if type(document) is dict else None for document in documents)
+        pairs = zip(records, declared, strict=True)
+        return ["bad" if is_void(record, quality, self._rules) else None for record, quality in pairs]
 
 
 def _has_secret(records: Sequence[Fields], redactor: Redactor) -> bool:

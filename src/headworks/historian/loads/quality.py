@@ -6,7 +6,7 @@ import pyarrow as pa
 
 from headworks.errors import Refused
 from headworks.model.signals.device_values import example
-from headworks.model.signals.validity import Quality, is_outage_marker, quality_named
+from headworks.model.signals.validity import Quality, is_outage_marker, is_quality_code, quality_named, quality_text
 
 CODES_MAX = 5  # in a message
 
@@ -20,7 +20,7 @@ class QualityColumn:
     """`good` has the only valid qualities, if they are declared. An empty cell is no rating, and so is valid."""
 
     def __init__(self, name: str, good: Sequence[str]) -> None:
-        self.name, self._good = name, set(map(_code, good))
+        self.name, self._good = name, set(map(quality_text, good))
         self._seen = set[str]()  # a few of the codes and unknown words, or with `good`, of the other qualities
         self._has_good = self._has_known_good = False
 
@@ -32,11 +32,11 @@ class QualityColumn:
     def _quality(self, text: str) -> Quality:
         if not text:
             return "good"
-        if _code(text) in self._good:
+        if quality_text(text) in self._good:
             self._has_good = True
-            return "uncertain" if quality_named(text) == "uncertain" else "good"
+            return "uncertain" if quality_named(text) == "uncertain" and not is_quality_code(text) else "good"
         self._has_known_good |= means_good(text)
-        if len(self._seen) <= CODES_MAX and (self._good or not _is_known(text)):
+        if len(self._seen) <= CODES_MAX and (self._good or not (_is_known(text) or quality_named(text) == "bad")):
             self._seen.add(text)
         return "bad" if self._good or is_outage_marker(text) else quality_named(text)
 
@@ -53,7 +53,8 @@ class QualityColumn:
         if self._good or len(self._seen) + self._has_known_good < 2:
             return ""
         codes = _listed(sorted(self._seen))
-        return f"the codes in {example(self.name)} ({codes}) all count as good; name the good ones with --good"
+        counted = "uncertain" if all(map(is_quality_code, self._seen)) else "good"
+        return f"the codes in {example(self.name)} ({codes}) all count as {counted}; name the good ones with --good"
 
 
 class UndeclaredQualities:
@@ -82,7 +83,7 @@ class UndeclaredQualities:
 
 def _are_ratings(texts: Iterable[str | None]) -> bool:
     words = filter(None, (text and text.strip() for text in texts))
-    return all(means_good(word) or word.lower() == "ok" or quality_named(word) != "good" for word in words)
+    return all(means_good(word) or word.lower() == "ok" or _is_doubting_word(word) for word in words)
 
 
 def _listed(texts: Sequence[str]) -> str:
@@ -90,9 +91,8 @@ def _listed(texts: Sequence[str]) -> str:
 
 
 def _is_known(text: str) -> bool:
-    return means_good(text) or quality_named(text) != "good" or is_outage_marker(text)
+    return means_good(text) or _is_doubting_word(text) or is_outage_marker(text)
 
 
-def _code(text: str) -> str:
-    """pandas writes 192.0 if the column has an empty cell."""
-    return text.strip().removesuffix(".0")
+def _is_doubting_word(text: str) -> bool:
+    return quality_named(text) != "good" and not is_quality_code(text) and text.lower() != "false"

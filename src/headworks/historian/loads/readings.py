@@ -33,7 +33,7 @@ from headworks.history.files.parquet_columns import TIME, with_invalid
 from headworks.history.files.row_groups import is_within
 from headworks.model.records.field_types import TEXT
 from headworks.model.signals.device_values import example
-from headworks.model.signals.validity import BAD_PATTERN, QUALITY
+from headworks.model.signals.validity import BAD_PATTERN, QUALITY, RATED_HEADER, is_quality_code
 from headworks.tabular.columns import BadCell, resolve_types
 from headworks.tabular.times import TimeReader, quoted_path, with_zone_names
 
@@ -301,6 +301,9 @@ class _Export:
         if frame.qualities is not None and not has_rating:
             is_uncertain = pc.equal(frame.qualities, "uncertain")
             fields |= {QUALITY: pc.if_else(is_uncertain, frame.qualities, None)} if is_uncertain.true_count else {}
+        elif frame.qualities is not None and "headers" not in fields:
+            stored = next(fields[reader.rule.name] for reader, _ in readers if reader.is_quality)
+            fields |= _rated_codes(stored.cast(pa.string()), frame.qualities)
         if any(marks.true_count for marks in invalid.values()):
             fields["headers"] = _marked_headers(fields.get("headers", pa.nulls(len(frame.keys))), invalid)
         rows = pa.table({"key": frame.keys, "time": frame.times_ms.cast(TIME), **fields})
@@ -330,6 +333,16 @@ class _Export:
 def _listed(names: Iterable[str]) -> str:
     ordered = sorted(names)
     return ", ".join(map(example, ordered[:5])) + (" and more" if ordered[5:] else "")
+
+
+def _rated_codes(stored: pa.Array, qualities: pa.Array) -> dict[str, pa.Array]:
+    """The column `headers`, if `--good` has rated codes that would be uncertain in the field `quality`."""
+    codes = pa.array(filter(is_quality_code, stored.unique().to_pylist()), pa.string())
+    is_rated = pc.and_(pc.is_in(stored, codes), pc.not_equal(qualities, "uncertain"))
+    if not is_rated.true_count:
+        return {}
+    headers = pc.binary_join_element_wise(f'{{"{RATED_HEADER}":"', stored, '"}', "")
+    return {"headers": pc.if_else(is_rated, headers, None)}
 
 
 def _marked_headers(headers: pa.Array, invalid: Mapping[str, pa.Array]) -> pa.Array:

@@ -189,7 +189,8 @@ class ExportShape:
             if options.good:
                 raise Refused("its quality column is unknown", hint=f"name it with --quality-column; {self._listing}")
             return None
-        return QualityColumn(name, [*options.good, *(self._filters.pop(name) if name in selecting else ())])
+        declared = rule.good if rule else ()
+        return QualityColumn(name, [*options.good, *declared, *(self._filters.pop(name) if name in selecting else ())])
 
     def _find_value(self) -> str:
         if self._options.value_column:

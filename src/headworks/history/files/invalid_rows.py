@@ -1,7 +1,8 @@
 """Finds the invalid and the uncertain readings among archived rows. Pure. Read first: `model/signals/validity.py`.
 
 A column cannot tell a null from a missing field, so an invalid value leaves another trace: the record's quality, the
-header that lists invalid fields, or the column of odd values.
+header that lists invalid fields, or the column of odd values. The rules are those of `rating_of` in
+`records/doubtful_readings.py`.
 """
 
 from collections.abc import Collection
@@ -17,10 +18,11 @@ from headworks.model.signals.validity import (
     INVALID_HEADER,
     QUALITY,
     QUALITY_HEADER,
+    RATED_HEADER,
+    UNCERTAIN_HEADER,
     Quality,
     invalid_fields,
     quality_named,
-    voids_values,
 )
 from headworks.records.event_order import RETAINED
 
@@ -42,13 +44,30 @@ def has_quality(rows: pa.Table, quality: Quality) -> pa.Array:
 
 def is_void(rows: pa.Table, null_marking_keys: pa.Array) -> pa.Array:
     """Whether bad quality invalidates even the values that a row has. See `CollectingSource.marks_nulls`."""
-    is_bad = has_quality(rows, "bad")
+    is_bad = _applies_to_values(rows, "bad")
     if not (len(null_marking_keys) and pc.any(is_bad).as_py()):
         return is_bad
     if (column := _quality_column(rows)) is None:
         return is_bad
-    partial = [text for text in column.unique().to_pylist() if text and not voids_values(text, marks_nulls=True)]
-    return pc.and_not(is_bad, pc.and_(pc.is_in(rows["key"], null_marking_keys), _is_one_of(column, partial)))
+    is_poll = pc.and_(pc.is_in(rows["key"], null_marking_keys), _is_one_of(column, ["bad"]))
+    return pc.or_(pc.and_not(is_bad, is_poll), has_header(rows, QUALITY_HEADER, "bad"))
+
+
+def is_uncertain(rows: pa.Table, fields: Collection[str]) -> pa.Array:
+    """Whether one of these fields, in lower case, has an uncertain value."""
+    return pc.or_(_applies_to_values(rows, "uncertain"), _lists_any(rows, UNCERTAIN_HEADER, fields))
+
+
+def _applies_to_values(rows: pa.Table, quality: Quality) -> pa.Array:
+    """`has_quality`, unless the headers have replaced that of the row."""
+    mask = has_quality(rows, quality)
+    if not (pc.any(mask).as_py() and pc.any(has_header(rows, RATED_HEADER)).as_py()):
+        return mask
+    if (column := _quality_column(rows)) is None:
+        return mask
+    rated = pc.extract_regex(rows["headers"], f'{header_member(RATED_HEADER)}"(?P<quality>[^"]*)"')
+    is_replaced = pc.equal(pc.struct_field(rated, "quality"), column).fill_null(False)
+    return pc.or_(pc.and_not(mask, is_replaced), has_header(rows, QUALITY_HEADER, quality))
 
 
 def has_invalid(rows: pa.Table, fields: Collection[str]) -> pa.Array:
@@ -58,11 +77,15 @@ def has_invalid(rows: pa.Table, fields: Collection[str]) -> pa.Array:
         for name, owner in odd_columns(rows.schema).items()
         if owner.lower() in fields and owner in rows.column_names
     ]
-    if "headers" in rows.column_names and rows["headers"].type == pa.string():
-        headers = rows["headers"]
-        marked = headers.filter(pc.match_substring(headers, INVALID_HEADER)).unique().to_pylist()
-        masks.append(_is_one_of(headers, [text for text in marked if not _invalid_in(text).isdisjoint(fields)]))
-    return reduce(pc.or_, masks, pa.repeat(False, len(rows)))
+    return reduce(pc.or_, masks, _lists_any(rows, INVALID_HEADER, fields))
+
+
+def _lists_any(rows: pa.Table, header: str, fields: Collection[str]) -> pa.Array:
+    if "headers" not in rows.column_names or rows["headers"].type != pa.string():
+        return pa.repeat(False, len(rows))
+    headers = rows["headers"]
+    marked = headers.filter(pc.match_substring(headers, header)).unique().to_pylist()
+    return _is_one_of(headers, [text for text in marked if not _listed_in(text, header).isdisjoint(fields)])
 
 
 def is_retained(rows: pa.Table) -> pa.Array:
@@ -83,15 +106,19 @@ def header_member(name: str, value: str | None = None) -> str:
 
 
 def _quality_column(rows: pa.Table) -> pa.ChunkedArray | None:
-    fields = (field for field in rows.schema if field.name.lower() == QUALITY and field.type == pa.string())
-    return next((rows[field.name] for field in fields), None)
+    """The field `quality` as text."""
+    for field in rows.schema:
+        if field.name.lower() == QUALITY and not pa.types.is_nested(field.type):
+            with suppress(pa.ArrowException):
+                return rows[field.name].cast(pa.string())
+    return None
 
 
 def _is_one_of(column: pa.ChunkedArray, texts: list[str]) -> pa.Array:
     return pc.is_in(column, pa.array(texts, pa.string())) if texts else pa.repeat(False, len(column))
 
 
-def _invalid_in(headers: str) -> set[str]:
+def _listed_in(headers: str, header: str) -> set[str]:
     with suppress(ValueError, KeyError, TypeError):
-        return {name.lower() for name in invalid_fields(msgspec.json.decode(headers)[INVALID_HEADER])}
+        return {name.lower() for name in invalid_fields(msgspec.json.decode(headers)[header])}
     return set()

@@ -26,7 +26,14 @@ from headworks.history.files.copies import is_never_copy
 from headworks.history.files.day_files import ORDER, day_numbers
 from headworks.history.files.external_sort import FAN_IN, merged_runs, regrouped, sorted_tables
 from headworks.history.files.file_names import DAY_MS
-from headworks.history.files.invalid_rows import has_invalid, has_quality, is_retained, is_void, trace_columns
+from headworks.history.files.invalid_rows import (
+    has_invalid,
+    has_quality,
+    is_retained,
+    is_uncertain,
+    is_void,
+    trace_columns,
+)
 from headworks.history.files.row_groups import ANY_KEY, row_groups, within
 from headworks.history.files.series_keys import origins, series_keys
 from headworks.history.files.storage import StoredFile
@@ -208,7 +215,7 @@ class Readings:
                 columns[_invalid_column(number)] = has_invalid(rows, self.measured[measure])
             if self._has_node_label:
                 columns[_ORIGIN] = origins(rows)
-            values = self._evaluated(pa.table(columns)).append_column(UNCERTAIN, has_quality(rows, "uncertain"))
+            values = self._evaluated(pa.table(columns)).append_column(UNCERTAIN, is_uncertain(rows, self.fields))
             values = values.append_column(NEVER_COPY, is_never_copy(rows))
             values = values.append_column(RETAINED, is_retained(rows))
             values = values.add_column(0, "time", rows["time"].cast(pa.int64()))

@@ -16,7 +16,7 @@ from headworks.model.signals.validity import (
     quality_named,
     voids_values,
 )
-from headworks.records.doubtful_readings import has_doubt, inherited_quality
+from headworks.records.doubtful_readings import has_doubt, inherited_quality, is_rated
 from headworks.records.event_order import RETAINED
 from headworks.records.sql.rows import plain_value
 from headworks.records.typed_records import raw_types
@@ -113,8 +113,15 @@ def _judged(record: Fields, document: Any, value: Any, field: str, rules: Rules)
         return nan if is_bad or _is_invalid_null(Record(*record), document, field) else MISSING
     if not is_bad:
         return value
-    marks_nulls = own is not None and (_key(record) or b"").decode(errors="replace") in rules.null_marking_keys
-    return nan if voids_values(own or inherited, marks_nulls=marks_nulls) else value
+    return nan if is_void(record, own, rules) else value
+
+
+def is_void(record: Fields, declared: Any, rules: Rules) -> bool:
+    """Whether even the values that a record has are invalid. `declared` is its field `quality`."""
+    if inherited_quality(_headers(record)) == "bad":
+        return True
+    marks_nulls = (_key(record) or b"").decode(errors="replace") in rules.null_marking_keys
+    return voids_values(declared, marks_nulls=marks_nulls) and not is_rated(declared, _headers(record))
 
 
 def _is_invalid_null(record: Record, document: Any, field: str) -> bool:

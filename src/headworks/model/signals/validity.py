@@ -5,9 +5,10 @@ These definitions are in `model/` because the SQL of stages needs them too.
 
 import json
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
+from decimal import Decimal
 from functools import lru_cache
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 
@@ -16,8 +17,10 @@ from headworks.model.signals.device_values import PLACEHOLDERS
 QUALITY = "quality"  # the field that rates the other fields of its record
 QUALITY_NAMES = (QUALITY, "Quality", "QUALITY")
 NON_SIGNALS = frozenset(["key", "time", "headers", QUALITY])  # columns that have no kind of their own
-QUALITY_HEADER = "hw-quality"  # `bad` or `uncertain`, if a stage has dropped that field
+QUALITY_HEADER = "hw-quality"  # `bad` or `uncertain`, if that field does not show it
 INVALID_HEADER = "hw-invalid"  # lists the fields that are null because their value was invalid, as a JSON array
+UNCERTAIN_HEADER = "hw-uncertain"  # likewise, the fields whose value is uncertain
+RATED_HEADER = "hw-rated"  # repeats a `quality` that does not apply to all fields, because those lists account for it
 PARTIAL_HEADER = "hw-partial"  # the other nulls stand for fields that the device's message lacked
 Quality = Literal["good", "uncertain", "bad"]
 SignalKind = Literal["sampled", "on_change", "unknown"]
@@ -42,6 +45,7 @@ OUTAGE_MARKERS = PLACEHOLDERS | {"bad", "bad input", "comm fail", "i/o timeout",
 BAD_PATTERN = rf"^\s*(?i:{_PREFIX}({_BAD_WORDS})){_CAUSE}$"  # also valid in Arrow
 _BAD = re.compile(BAD_PATTERN)
 _UNCERTAIN = re.compile(rf"\s*(?i:{_PREFIX}({_UNCERTAIN_WORDS})){_CAUSE}$")
+_CODE = re.compile(r"\s*(-?\d+(\.0+)?|0x[\da-f]+)\s*", re.ASCII | re.IGNORECASE)
 _QUALITY_CHARS_MAX = 200
 _Seconds = Annotated[float, msgspec.Meta(ge=0, le=1e10)]
 
@@ -57,14 +61,54 @@ class Timing(msgspec.Struct, frozen=True, array_like=True):
 ON_CHANGE, UNKNOWN = Timing("on_change"), Timing("unknown")
 
 
+class Rating(NamedTuple):
+    """The verdict on a record. `quality` applies to all its fields, and the sets have case-folded names."""
+
+    quality: Quality = "good"
+    invalid: frozenset[str] = frozenset()
+    uncertain: frozenset[str] = frozenset()
+
+    def of(self, names: Collection[str]) -> Quality:
+        """The worst quality among these case-folded fields."""
+        if self.quality == "bad" or not self.invalid.isdisjoint(names):
+            return "bad"
+        return self.quality if self.uncertain.isdisjoint(names) else "uncertain"
+
+
+GOOD = Rating()
+
+
+def worst(*qualities: str) -> Quality:
+    """The lowest of some qualities. An empty one is good."""
+    if "bad" in qualities:
+        return "bad"
+    return "uncertain" if "uncertain" in qualities else "good"
+
+
 def quality_named(value: Any) -> Quality:
-    """The meaning of a record's `quality` field. Numeric codes differ between vendors, so they count as good."""
+    """The meaning of a record's `quality` field. Codes differ between vendors, so they are uncertain."""
+    if value is False:
+        return "bad"
+    if is_quality_code(value):
+        return "uncertain"
     return _quality_of_text(value[:_QUALITY_CHARS_MAX]) if type(value) is str else "good"
+
+
+def is_quality_code(value: Any) -> bool:
+    """Whether a value is an integer, in any form. A fraction is a measurement, such as a yield."""
+    if type(value) in (float, Decimal):
+        return float(value).is_integer()
+    return type(value) is int or (type(value) is str and bool(_CODE.fullmatch(value)))
+
+
+def quality_text(value: Any) -> str:
+    """A quality in the form in which it is compared. pandas writes the code 192 as 192.0."""
+    return str(value).lower() if type(value) is bool else str(value).strip().removesuffix(".0")
 
 
 @lru_cache(256)
 def _quality_of_text(text: str) -> Quality:
-    if _BAD.match(text):
+    if _BAD.match(text) or text.lower() == "false":
         return "bad"
     return "uncertain" if _UNCERTAIN.match(text) else "good"
 
@@ -75,13 +119,13 @@ def declared_quality(fields: Mapping[str, Any]) -> Any:
 
 
 def quality_of_values(fields: Mapping[str, Any]) -> Quality:
-    """The declared quality of the fields that have a value. A poller marks a record `bad` for those that are null."""
+    """The quality of the values of a record in the device table. There, `bad` beside a null concerns only the nulls."""
     declared = declared_quality(fields)
     return "good" if declared == "bad" and None in fields.values() else quality_named(declared)
 
 
 def voids_values(quality: Any, *, marks_nulls: bool) -> bool:
-    """Whether a quality makes a record's values invalid. A poller's `bad` concerns only the fields that are null."""
+    """Whether a quality makes a record's values invalid. A stored poll may lack `RATED_HEADER`, and `marks_nulls`."""
     return quality_named(quality) == "bad" and not (marks_nulls and quality == "bad")
 
 
@@ -91,7 +135,7 @@ def is_outage_marker(value: Any) -> bool:
 
 
 def invalid_header(fields: Iterable[str]) -> str:
-    """The value of `INVALID_HEADER`."""
+    """The value of `INVALID_HEADER` or `UNCERTAIN_HEADER`."""
     return json.dumps(sorted({*fields}), separators=(",", ":"))
 
 

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from pathlib import Path
+from urllib.parse import urlencode
 
 import msgspec
 from msgspec.structs import replace
@@ -14,6 +15,8 @@ from headworks.errors import Conflict, Error, NotFound, Refused
 from headworks.foundation import files
 from headworks.history.archives import archive_stages, corrected_periods
 from headworks.host.procedures import Record, journal_file, read_record
+from headworks.model.signals.spans import PATH as SPANS_PATH
+from headworks.model.signals.spans import CollectingSources
 from headworks.model.stage.graph import reachable
 from headworks.model.stage.specs import Address, StageSpec, group_of, stage_in
 from headworks.names import short
@@ -25,6 +28,7 @@ from headworks.operations.recompute.plan import Plan, plan_of
 from headworks.operations.recompute.processes import StageProcess, with_spools
 from headworks.operations.topics.edited_stage import edit_notice
 from headworks.operations.topics.stage_replay import find_stage, process_options
+from headworks.signals.timelines import Timelines
 from headworks.stage.recompute.messages import Archive
 from headworks.stage.recompute.ranges import TimeRange
 from headworks.system.runs.spawn_request import Installation, expand
@@ -78,6 +82,7 @@ def _opened(client: Client, show: Progress) -> AbstractContextManager[Procedure[
 
 class _Run:
     def __init__(self, client: Client, order: Order, procedure: Procedure[Journal]) -> None:
+        self._client = client
         self._home, self._procedure = client.home, procedure
         self._platform = applied_spec(client)
         if order.includes_movable:
@@ -167,13 +172,19 @@ class _Run:
     def _input_archive(self, reader: StageSpec) -> Archive | None:
         needs_payloads = reader.fields or reader.raw
         archive = None if needs_payloads else self._archive_of(reader.source)
-        if archive or not self._order.archive:
-            return archive
+        if archive:
+            return replace(archive, polled_keys=self._polled_keys(parse_address(reader.source).name))
+        if not self._order.archive:
+            return None
         if needs_payloads:
             message = f"cannot recompute {self._order.stage} from an archive: it needs the original payloads"
             raise Refused(message, hint="omit --archive")
         hint = "it needs a stage on this node that copies the topic unchanged to `parquet:DIRECTORY`"
         raise NotFound(f"cannot find an archive of {parse_address(reader.source).shown}", hint=hint)
+
+    def _polled_keys(self, topic: str) -> frozenset[str]:
+        response = self._client.call("GET", f"{SPANS_PATH}?{urlencode({'topic': topic})}")
+        return frozenset(Timelines(msgspec.convert(response, CollectingSources).sources, topic).null_marking_keys)
 
     def _archive_target(self, source: str) -> tuple[str, Address] | None:
         """The stage and the directory that `history.TOPIC` reads."""

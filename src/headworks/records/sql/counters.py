@@ -27,9 +27,10 @@ class Counters:
         self.before_resets: Mapping[str, Reading] = {}
         self.begin(0)
 
-    def begin(self, time_ms: int) -> None:
-        """Prepare for a record with this timestamp."""
+    def begin(self, time_ms: int, *, is_invalid: bool = False) -> None:
+        """Prepare for a record with this timestamp. The readings of one that `is_invalid` are skipped."""
         self._time_ms = time_ms
+        self._is_invalid = is_invalid
         self.steps = dict[str, Step]()
         self.was_late = False
         self.failure = ""
@@ -38,7 +39,7 @@ class Counters:
         """The implementation of the function. `number` identifies the call."""
         resets = settings[-1:] == (RESETS,)
         try:
-            reading = _number(value)
+            reading = None if self._is_invalid else _number(value)
             limits = CounterLimits(*map(_limit, settings[:-1] if resets else settings))
             return self._delta(self._names[number], reading, limits, resets=resets)
         except ValueError as error:

@@ -89,6 +89,12 @@ def _name(node: Node) -> str | None:
     return node if node[0].isalpha() or node[0] == "_" or not node[0].isascii() else None
 
 
+def computes(sql: str, column: str) -> bool:
+    """Whether a normalized query returns something else under the name of an input column."""
+    unchanged = Origin(sources=(column,))
+    return result_origins(sql, {column: unchanged}).get(column, unchanged) != unchanged
+
+
 def usage_of(sql: str) -> ColumnUsage:
     """Analyze a normalized query."""
     tokens = _tokens(sql)

@@ -31,16 +31,16 @@ from headworks.errors import Refused
 from headworks.model.records.field_types import FieldTypes
 from headworks.model.records.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
 from headworks.model.signals.device_values import UNSET_BEFORE_MS
-from headworks.model.signals.validity import INVALID_HEADER, QUALITY
+from headworks.model.signals.validity import GOOD, QUALITY
 from headworks.model.stage.record_counts import Outcome
-from headworks.records.doubtful_readings import is_rated_down, rated_down, with_doubt_of
+from headworks.records.doubtful_readings import rating_of, ratings_of, with_doubt_of, with_own_quality
 from headworks.records.event_order import order_ms
 from headworks.records.record_groups import RecordGroup
 from headworks.records.sql.comparisons import UNCONVERTED, Comparisons, register_conversions
 from headworks.records.sql.counters import Counters
 from headworks.records.sql.divisions import Divisions, column_name
 from headworks.records.sql.earlier_rows import EarlierRows
-from headworks.records.sql.expressions import Origin, result_origins
+from headworks.records.sql.expressions import computes
 from headworks.records.sql.functions import connect
 from headworks.records.sql.joins import JoinProbe, Miss
 from headworks.records.sql.lookups import LookupTables
@@ -56,7 +56,6 @@ from headworks.streams.log.record_batch import Record
 QUERY_S_MAX = 10.0  # for one record
 BATCH_RECORDS_MIN = 32  # smaller batches are faster record by record
 SKIPPED_BATCHES = 16  # after `apply_batch` has wasted its work
-_KEY = Origin(sources=("key",))
 _ORIGINAL = "headworks_original_%d"
 _STEPS = 100_000  # of SQLite's virtual machine, between two checks of the deadline
 
@@ -105,9 +104,12 @@ class RecordQuery:
             lookups=self._database,
             on_strings=self._prepared.clear,
         )
-        self._inherits_doubt = inherits_doubt and not self._reader.is_filter and QUALITY not in self._reader.names
+        self.reads_quality = QUALITY in self._reader.names
+        self._inherits_doubt = inherits_doubt and not self._reader.is_filter and not self.reads_quality
+        self._needs_rating = self._inherits_doubt or bool(self.state.counters and not self.reads_quality)
         self._earlier = {table: EarlierRows(self.state.columns_of(table)) for table in STATE_TABLES}
-        self._sets_key = result_origins(self.sql, {"key": _KEY}).get("key", _KEY) != _KEY
+        self._sets_key = computes(self.sql, "key")
+        self._sets_quality = inherits_doubt and computes(self.sql, QUALITY)
         self._unknown: set[str] = set()
         self._seen: set[str] = set()
         self._database.set_progress_handler(self._is_late, _STEPS)
@@ -121,6 +123,8 @@ class RecordQuery:
         self.counters = Counters(self.state.counters)
         self._database.create_function(COUNTER_DELTA, -1, self.counters.delta)
         self.miss: Miss | None = None  # of the last `apply`
+        self.rating = GOOD  # of the last `apply`'s record, if the query does not decide about that itself
+        self.has_marker = False  # the last `apply` has read an outage marker as null
         self.batch_outcomes: dict[Outcome, list[int]] = {}  # of the last `apply_batch`, with the indexes of the records
 
     @property
@@ -149,14 +153,16 @@ class RecordQuery:
 
         `latest` has the value of each call in `state.latest`.
         """
+        self.rating = rating = rating_of(record) if self._needs_rating else GOOD
         state = self.state.names and self._earlier[PREVIOUS].row(previous) + self._earlier[LAST_OUTPUT].row(last_output)
         if self.state.counters:
-            self.counters.begin(order_ms(record))
+            self.counters.begin(order_ms(record), is_invalid=rating.quality == "bad")
             state = [*state, *self.state.counter_numbers]
         if self.state.latest:
             state = [*state, *(latest or [None] * len(self.state.latest))]
         placeholders, words = self._reader.placeholder_count, self._reader.word_count
         layout, values, fields = self._reader.read(record, state)
+        self.has_marker = self._reader.placeholder_count > placeholders
         self._deadline = 0.0
         prepared = self._prepared.get(layout) or self._prepare(layout)
         try:
@@ -190,10 +196,14 @@ class RecordQuery:
         results = [plan.record(row, record, values, fields) for row in rows]
         if results[0].timestamp_ms < UNSET_BEFORE_MS <= record.timestamp_ms:
             self._reader.warn("the query sets a `time` in 1970; a `time` in `fields` would detect unset clocks")
-        is_void = self._reader.word_count > words
-        has_marker = self._reader.placeholder_count > placeholders
-        if self._inherits_doubt and (is_void or has_marker or is_rated_down(record)):
-            return [with_doubt_of(record, result, is_void=is_void, has_marker=has_marker) for result in results]
+        return self._rated(record, results, is_void=self._reader.word_count > words)
+
+    def _rated(self, record: Record, results: list[Record], *, is_void: bool) -> list[Record]:
+        if self._sets_quality:
+            return list(map(with_own_quality, results))
+        if self._inherits_doubt and (is_void or self.has_marker or self.rating is not GOOD):
+            names = self._reader.names
+            return [with_doubt_of(record, item, names, is_void=is_void, has_marker=self.has_marker) for item in results]
         return results
 
     def outcome(self, results: Sequence[Record]) -> Outcome:
@@ -230,7 +240,7 @@ class RecordQuery:
         if has_schema_id or (batch := self._reader.read_columns(records, state)) is None:
             return None
         has_texts = counts != (self._reader.placeholder_count, self._reader.word_count)
-        if self._inherits_doubt and (has_texts or INVALID_HEADER in dict(records[0].headers)):
+        if self._inherits_doubt and has_texts:
             return None
         prepared = self._prepared.get(batch.layout) or self._prepare(batch.layout)
         originals = [_originals(name, batch) for name in prepared.originals]
@@ -255,7 +265,11 @@ class RecordQuery:
         if self._reader.is_filter or not any(results):
             return list(chain.from_iterable(map(repeat, records, map(len, results))))
         outputs = (prepared.plan or self._plan(prepared, batch.layout)).records(results, batch)
-        return _with_doubts(records, results, outputs) if self._inherits_doubt and outputs else outputs
+        if self._sets_quality and outputs:
+            return list(map(with_own_quality, outputs))
+        if self._inherits_doubt and outputs:
+            return _with_doubts(records, results, outputs, self._reader.names)
+        return outputs
 
     def scan(self, group: RecordGroup, digit: str) -> tuple[Batch, str]:
         """The input rows, and a digit that summarises the result of each. This is ten times as fast as `apply_batch`.
@@ -331,13 +345,15 @@ class RecordQuery:
         return time.monotonic() > self._deadline and not self._database.in_transaction  # which loads a lookup
 
 
-def _with_doubts(records: Sequence[Record], rows: Sequence[Sized], outputs: list[Record]) -> list[Record]:
+def _with_doubts(
+    records: Sequence[Record], rows: Sequence[Sized], outputs: list[Record], names: Collection[str]
+) -> list[Record]:
     """`rows` has those of each record, and each row has an output."""
-    if doubtful := list(rated_down(records)):
+    if doubtful := ratings_of(records):
         starts = list(accumulate(map(len, rows), initial=0))
         for index in doubtful:
             for at in range(starts[index], starts[index + 1]):
-                outputs[at] = with_doubt_of(records[index], outputs[at])
+                outputs[at] = with_doubt_of(records[index], outputs[at], names)
     return outputs
 
 

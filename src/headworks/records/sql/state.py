@@ -13,7 +13,7 @@ import re
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
 
-from headworks.records.sql.clauses import terms_of
+from headworks.records.sql.clauses import clauses_of, terms_of
 from headworks.records.sql.latest import LATEST, LatestCall, LatestCalls
 from headworks.records.sql.text import quoted_name, tokens_of
 from headworks.records.sql.tokens import words_of
@@ -85,6 +85,13 @@ class StateReferences:
     def columns_of(self, table: str) -> list[str]:
         """The columns that the query reads from one of the `STATE_TABLES`."""
         return [name.partition(".")[2] for name in self.names if name.startswith(f"{table}.")]
+
+    def computed_from(self, table: str) -> set[str]:
+        """The fields of one of the `STATE_TABLES` that enter the results, and do not only select records."""
+        clauses = clauses_of(self.sql)
+        computing = "".join(clauses["select"]) if clauses else self.sql
+        columns = (name for name in self.columns_of(table) if quoted_name(f"{table}.{name}") in computing)
+        return set(columns) - {"key", "time", "headers"}
 
     def replaced(self, sql: str, values: Iterable[str]) -> str:
         """Replace the references in `sql` with one expression each."""

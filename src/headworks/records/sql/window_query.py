@@ -7,16 +7,18 @@ The table and its columns are those of `record_query.py`. Rows are stored in tim
 not depend on how partitions were interleaved. If the query fails, bisection finds the records that cause the failure.
 """
 
+import json
 import re
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import batched, chain
 from typing import Any, NamedTuple
 
 from headworks.errors import Refused, Unavailable
 from headworks.model.records.field_types import BOOLEAN, JSON, JSON_NULL, FieldType
+from headworks.model.signals.device_values import NUMERIC
 from headworks.records.record_runs import RUN_RECORDS_MAX, RUN_RECORDS_MIN, runs_of
 from headworks.records.sql.clauses import clauses_of
 from headworks.records.sql.comparisons import UNCONVERTED, Comparisons, StringColumns, register_conversions
@@ -30,6 +32,7 @@ from headworks.records.sql.scan import PARAMETERS_MAX, interleaved
 from headworks.records.sql.statements import METADATA_COLUMNS, compiles, missing_columns
 from headworks.records.sql.syntax import Expression
 from headworks.records.sql.text import normalized
+from headworks.records.sql.window_validity import WindowValidity
 from headworks.streams.log.record_batch import Record
 from headworks.streams.log.record_columns import RecordColumns
 
@@ -88,6 +91,7 @@ class WindowQuery:
         self._coverage = Coverage(self._sql)
         self._unseen = {name for name in self._required if name.casefold() not in self._coverage.optional}
         self._unknown = set[str]()  # the same, once a window has had records
+        self.validity = WindowValidity(self._sql)
         self.filtered = 0  # the records of the last window that contributed to no result
 
     def _original_columns(self) -> dict[str, str]:
@@ -120,6 +124,7 @@ class WindowQuery:
         self._database.window = None if end_ms is None else (time_ms / 1000, end_ms / 1000)
         self._columns, self._types = {name: name for name in METADATA_COLUMNS}, {}
         self._text_columns = set()
+        self.validity.doubtful.clear()
         failed = dict[int, str]()
         received = 0
         try:
@@ -129,7 +134,7 @@ class WindowQuery:
                 f"primary key(time, {_NUMBER})) without rowid"
             )
             for chunk in _gathered(chunks):
-                failed |= self._insert(chunk)
+                failed |= self._insert(Chunk(chunk.numbers, self.validity.screened(*chunk)))
                 received += len(chunk.records)
                 if not self._coverage.is_complete:
                     self._coverage.observe(chunk.records)
@@ -139,7 +144,8 @@ class WindowQuery:
             results = self._results(time_ms, failed)
             stored = received - len(failed)
             self.filtered = stored - self._count_used(stored) if results else stored
-            return results, failed
+            self._note_skipped_texts()
+            return self.validity.marked(results, partial(self._select_doubtful, time_ms)), failed
         except sqlite3.Error as error:
             raise Unavailable(f"cannot store the rows of a window in a temporary file: {error}") from error
         finally:
@@ -238,6 +244,25 @@ class WindowQuery:
         except Refused as error:  # no single record is at fault, as in the overflow of a sum
             failed |= dict.fromkeys(self._numbers(), error.message)
             return []
+
+    def _note_skipped_texts(self) -> None:
+        """Aggregates skip an outage marker or a text such as "E-17", which is an invalid reading too."""
+        operands = self._reader.aggregates.operands
+        names = {operand.text.casefold() for operand in operands if not operand.is_text and operand.role != "nested"}
+        for name in names & self._text_columns:
+            column = _quoted(self._columns[name])
+            rows = self._database.execute(f"select {_NUMBER}, key, {column} from rows where typeof({column}) = 'text'")
+            for number, key, text in rows:
+                if not NUMERIC.fullmatch(text):
+                    self.validity.doubtful[number] = key.encode() if isinstance(key, str) else key
+
+    def _select_doubtful(self, time_ms: int) -> list[Record]:
+        """The results of only the doubtful records, which reveal their groups. Deletes all other rows."""
+        numbers = json.dumps(list(self.validity.doubtful))
+        self._database.execute(f"delete from rows where {_NUMBER} not in (select value from json_each(?))", [numbers])
+        with suppress(Refused):
+            return self._select(time_ms)
+        return []
 
     def _numbers(self) -> list[int]:
         return [number for (number,) in self._database.execute(f"select {_NUMBER} from rows order by 1")]

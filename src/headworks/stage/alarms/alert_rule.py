@@ -7,7 +7,7 @@ whole topic is silent, that is one alarm.
 Each firing begins a violation (`violations.py`), and so does a key in alarm that crosses another limit instead.
 
 A rule that is new or has changed also judges the current values (`current_values.py`), because a device that reports
-only changes may never send again. An invalid reading ends no alarm (`invalid_readings.py`).
+only changes may never send again. An invalid reading raises and ends no alarm (`invalid_readings.py`).
 
 A retained message has an unknown age, so it counts only for a key without a live reading, and ends no alarm.
 
@@ -427,6 +427,7 @@ class AlertRule:
         return self._apply_evaluated(key, record, verdict)
 
     def _apply_evaluated(self, key: bytes, record: Record, verdict: Verdict) -> list[Record] | Outcome:
+        verdict = self._measurements.screened(record, verdict)
         subject = _decode(stored) if (stored := self.store.entries.get(key)) else None
         if subject is not None or verdict.violates or not self._spec.when:
             self._arrived_at[key] = time.time() if self.is_current else min(time.time(), order_ms(record) / 1000)

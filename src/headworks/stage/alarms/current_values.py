@@ -17,6 +17,7 @@ import msgspec
 
 from headworks.foundation.sizes import first_few
 from headworks.model.signals.current_values import PATH, KnownDevice, RuleStart
+from headworks.records.doubtful_readings import headers_of_poll
 from headworks.records.event_order import RETAINED
 from headworks.records.frames import Frame
 from headworks.records.truncation import marker_indexes
@@ -108,7 +109,7 @@ def current_values(start: RuleStart, tail: TopicTail, client: KafkaClient, topic
         if not item.is_retained and identity in newest and RETAINED in newest[identity].headers:
             del newest[identity]
     older = [
-        Record(key or None, item.value, (RETAINED,) if item.is_retained else (), item.time_ms)
+        Record(key or None, item.value, (RETAINED,) * item.is_retained + headers_of_poll(item.value), item.time_ms)
         for (key, shape), item in known.items()
         if (key, shape) not in newest
     ]

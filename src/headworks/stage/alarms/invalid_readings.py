@@ -1,6 +1,6 @@
-"""Finds the readings that must not end an alarm, and gives a rule on `quality` the platform's own rating. Pure.
+"""Finds the readings that must not raise or end an alarm, and gives a rule on `quality` the platform's rating. Pure.
 
-Only the records of keys in alarm are searched. Read next: `measurements.py`, `signals/readings.py`.
+Only violating records, and those of keys in alarm, are searched. Read next: `measurements.py`, `signals/readings.py`.
 """
 
 import re
@@ -10,8 +10,8 @@ from typing import Any
 from headworks.model.alarms.rules import RuleSpec
 from headworks.model.alarms.thresholds import fields_in
 from headworks.model.signals.device_values import NUMERIC
-from headworks.model.signals.validity import QUALITY, is_outage_marker, quality_of_values
-from headworks.records.doubtful_readings import inherited_quality, is_rated_down, with_quality_field, without_missing
+from headworks.model.signals.validity import QUALITY, is_outage_marker
+from headworks.records.doubtful_readings import rating_of, with_quality_field, without_missing
 from headworks.records.sql.predicates import Comparison, bare_field
 from headworks.records.sql.rows import plain_value
 from headworks.records.sql.statements import ALONE
@@ -27,7 +27,8 @@ class InvalidReadings:
     def __init__(self, spec: RuleSpec) -> None:
         text = f"{spec.when}\n{spec.until}"
         self._literals = set(re.findall(r"'([^']*)'", text))
-        self._tests_quality = QUALITY in map(str.casefold, fields_in(text))
+        self._fields = set(map(str.casefold, fields_in(text)))
+        self._tests_quality = QUALITY in self._fields
         self.needs_rating = self._tests_quality and not self._literals.isdisjoint({"bad", "uncertain"})
 
     def all_rated(self, records: Sequence[Record]) -> Sequence[Record]:
@@ -54,12 +55,17 @@ class InvalidReadings:
         return record._replace(value=encode_exact(others | {QUALITY: quality}))
 
     def is_doubtful(self, record: Record) -> bool:
-        """Whether the whole record has bad or uncertain quality."""
+        """Whether the whole record is bad, or a value that the rule reads is uncertain."""
         if self._tests_quality:
             return False
-        if inherited_quality(record.headers):
-            return True
-        return is_rated_down(record) and quality_of_values(decode_fields(record.value) or {}) != "good"
+        rating = rating_of(record)
+        return rating.quality != "good" or not rating.uncertain.isdisjoint(self._fields)
+
+    def is_void(self, record: Record) -> bool:
+        """Whether the rule reads a value of a bad record. Its nulls remain, for rules such as `level is null`."""
+        if self._tests_quality or rating_of(record).quality != "bad":
+            return False
+        return any(field_of(record, name) is not None for name in self._fields - {"key", "time", "headers"})
 
     def lacks_input(self, comparison: Comparison, record: Record) -> bool:
         """Whether a comparison reads an outage marker, or compares text with a number, as in `'E-17' < 3`."""

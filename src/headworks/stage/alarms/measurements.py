@@ -72,6 +72,20 @@ class Measurements:
             return verdict, causes
         return self._decide(self._measure(record), verdict, causes)
 
+    def screened(self, record: Record, verdict: Verdict) -> Verdict:
+        """No verdict in place of a violation that depends on an invalid value."""
+        if not verdict.violates:
+            return verdict
+        if self.invalid.is_void(record):
+            return Verdict(None, None)
+        is_invalid = [self.invalid.lacks_input(item, record) for item in self._when.comparisons]
+        if not any(is_invalid):
+            return verdict
+        results = [item.result for item in self._measure(record)[: self._count]]
+        true = [number for number, result in enumerate(results) if result and not is_invalid[number]]
+        depends_on_invalid = len(true) < sum(map(bool, results)) and not self._when.holds(true)
+        return Verdict(None, None) if depends_on_invalid else verdict
+
     def without_invalid(self, record: Record, causes: Sequence[str]) -> tuple[Verdict, Sequence[str]] | None:
         """`decide` for a record that does not violate, as if its invalid readings were missing. None if it has none."""
         if self.invalid.is_doubtful(record):

@@ -215,6 +215,7 @@ class WindowStep:
         for end_ms, accepted in assignment.accepted.items():
             self._buffer.add(end_ms, partition, accepted)
             self._input_at_ms = now_ms
+        self._query.validity.note_late(assignment.late)
         late = [(record, "the record arrived late, after its window had closed") for record in assignment.late]
         future = [(record, "the record's timestamp is more than a day ahead") for record in assignment.future]
         return Processed([], late + future)

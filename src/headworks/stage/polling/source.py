@@ -20,7 +20,9 @@ from headworks.foundation.durations import duration
 from headworks.foundation.sizes import first_few
 from headworks.model.records.field_types import TEXT
 from headworks.model.signals.device_readings import SourceStatus
+from headworks.model.signals.validity import Quality
 from headworks.native import event_loop
+from headworks.records.doubtful_readings import poll_headers
 from headworks.records.typed_records import types_header
 from headworks.stage.interface import Preview
 from headworks.stage.live_source import Connection
@@ -200,14 +202,23 @@ class PolledSource(BackgroundSource):
     def _add(self, state: DeviceState) -> None:
         key, headers, value_names = self._outputs[state]
         time_ms, readings = time.time_ns() // 1_000_000, state.readings.values()
-        is_good = None not in readings
-        value = msgspec.json.encode({**state.columns, **state.readings, "quality": "good" if is_good else "bad"})
-        self._records.append(Record(key, value, headers, time_ms))
+        quality: Quality = "good"
         names, values, times, qualities = self._values
+        if state.reasons or None in readings:
+            invalid = [name for name, reading in state.readings.items() if reading is None]
+            suspect = state.reasons.keys() - invalid
+            quality = "bad" if invalid else "uncertain"
+            headers += poll_headers(quality, invalid, suspect)
+            qualities += [
+                "bad" if name in invalid else "uncertain" if name in suspect else "good" for name in state.fields
+            ]
+        else:
+            qualities += ["good"] * len(readings)
+        value = msgspec.json.encode({**state.columns, **state.readings, "quality": quality})
+        self._records.append(Record(key, value, headers, time_ms))
         names += value_names
         values += readings
         times += [time_ms / 1000] * len(readings)
-        qualities += ["good"] * len(readings) if is_good else ["bad" if item is None else "good" for item in readings]
 
     def _flush_after(self, delay_s: float) -> None:
         loop = asyncio.get_running_loop()

@@ -23,6 +23,7 @@ class Archive(msgspec.Struct, frozen=True):
     directory: str
     group: str
     is_required: bool = False  # it is read even where the topic is complete, and its errors are fatal
+    polled_keys: frozenset[str] = frozenset()  # see `CollectingSource.marks_nulls`
 
 
 class Job(msgspec.Struct, frozen=True):

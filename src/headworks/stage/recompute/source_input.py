@@ -14,6 +14,7 @@ from headworks.history.archives import corrected_periods, directory_history
 from headworks.history.coverage import Gap, without
 from headworks.history.topic_chunks import TopicPart, records_in
 from headworks.history.topic_coverage import TopicCoverage
+from headworks.records.doubtful_readings import rated_as_archived
 from headworks.stage.recompute.messages import OVERTAKEN, Archive, InputCoverage
 from headworks.stage.recompute.ranges import NEVER_MS, TimeRange
 from headworks.stage.recompute.topic_snapshot import TopicSnapshot
@@ -120,6 +121,7 @@ class SourceInput:
                 yield from self._from_topic(marked, period)
                 return
             history, until_ms = self._history, self._archive_until_ms
+            polled_keys = self._archive.polled_keys if self._archive else frozenset()
             older = range(period.start_ms, min(period.end_ms, until_ms))
             newer = TimeRange(max(period.start_ms, until_ms), period.end_ms)
             records = records_in(self._client, self._parts_in(marked, older))
@@ -128,7 +130,7 @@ class SourceInput:
                     records, (item for item in self._from_topic(marked, newer) if item.timestamp_ms >= until_ms)
                 )
             for day in history.days(range(*period), records, archived=older, scratch=scratch):
-                yield from day.records()
+                yield from (rated_as_archived(item, polled_keys) if item.offset < 0 else item for item in day.records())
         except NotFound as error:
             raise self._overtaken() from error
 

@@ -12,6 +12,7 @@ from headworks.connector_api.fields import FieldRule
 from headworks.errors import Refused
 from headworks.model.records.field_types import INTEGER_BITS, coerce
 from headworks.model.signals.device_values import NUMERIC, example, parse_time
+from headworks.model.signals.validity import quality_text
 from headworks.records.typed_records import field_text
 
 EXPONENT_MAX = 300
@@ -30,7 +31,8 @@ class Converter:
         self._kind = rule.type.kind if rule.type else "json"
         self._null_texts = {text.casefold() for text in rule.nulls}
         self._null_numbers = {float(text) for text in rule.nulls if NUMERIC.fullmatch(text)}
-        self._native = None if rule.is_scaled or (rule.nulls and self._kind == "text") else _NATIVE.get(self._kind)
+        is_converted = rule.is_scaled or rule.good or (rule.nulls and self._kind == "text")
+        self._native = None if is_converted else _NATIVE.get(self._kind)
 
     def column(self, values: list[Any], times_ms: Sequence[int]) -> list[Any]:
         """`convert` for many values, of which most already have the type."""
@@ -69,6 +71,8 @@ class Converter:
         kind, rule = self._kind, self.rule
         if kind == "json" or rule.type is None:
             return value
+        if rule.good:
+            return "good" if quality_text(value) in rule.good else "bad"
         if kind == "text":
             return field_text(value)
         if kind == "timestamptz":

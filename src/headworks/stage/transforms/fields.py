@@ -25,17 +25,17 @@ from headworks.errors import Error, Refused
 from headworks.model.records.field_types import FLOAT64, FieldType
 from headworks.model.records.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
 from headworks.model.signals.device_readings import KEY_BYTES_MAX
-from headworks.model.signals.validity import INVALID_HEADER, invalid_header, quality_of_values
+from headworks.model.signals.validity import INVALID_HEADER, QUALITY
 from headworks.model.stage.specs import FORMAT_FIELD
-from headworks.records.doubtful_readings import PARTIAL, rated_down, with_doubt_of
+from headworks.records.doubtful_readings import PARTIAL, rated_at_most, ratings_of, with_doubt_of
 from headworks.records.event_order import instant_ms
 from headworks.records.typed_records import (
     CACHED_HEADERS_MAX,
     DEPTH_MAX,
     TYPES_HEADER,
-    decode_fields,
     encode_exact,
     parse_types,
+    raw_types,
     types_header,
 )
 from headworks.stage import memory
@@ -77,7 +77,11 @@ class Interpreter:
         named = [rule for rule in self.rules if not rule.name.endswith("*")]
         self._consumed = {rule.path for rule in named if not rule.metadata}
         outputs = [rule for rule in named if rule.name not in ("time", "key")]
-        self._readings = [rule.name for rule in self.rules if rule.name not in ("time", "key") and not rule.metadata]
+        readings = [rule for rule in self.rules if not (rule.name in ("time", "key") or rule.metadata or rule.good)]
+        self._readings = [rule.name for rule in readings]
+        self._sources = None if self._wildcards or not readings else {rule.path[0].casefold() for rule in readings}
+        computed = (rule for rule in named if rule.good or rule.path != (rule.name,))
+        self._quality = next((rule for rule in computed if rule.name.lower() == QUALITY), None)  # unless it is copied
         self._types = {rule.name: rule.type for rule in outputs if rule.type}
         self._names = [rule.name for rule in outputs]
         if any(rule.name == "time" for rule in named):
@@ -107,8 +111,10 @@ class Interpreter:
         near = [near_ms] * len(inputs) if near_ms else list(map(instant_ms, inputs)) if self._reads_files else times_ms
         named = [converter for converter in self._converters if converter not in self._wildcards]
         columns = {converter.rule.name: converter.column(raw[converter.rule.name], near) for converter in named}
-        doubtful, empty = list(rated_down(inputs)), self._without_readings(raw, values)
-        bad = {index for index in doubtful if quality_of_values(decode_fields(values[index]) or {}) == "bad"}
+        ratings, empty = ratings_of(inputs), self._without_readings(raw, values)
+        bad = {index for index, rating in ratings.items() if rating.quality == "bad"}
+        if self._quality is not None and "bad" in (qualities := columns[self._quality.name]):
+            bad |= {index for index, quality in enumerate(qualities) if quality == "bad"}
         if "key" in columns:
             keys = tuple(old if new is None else new.encode() for old, new in zip(keys, columns["key"], strict=True))
         if "time" in columns:
@@ -123,14 +129,15 @@ class Interpreter:
         else:
             new_values, new_headers = zip(*map(self._with_rest, rows, payloads, headers), strict=True)
         results = list(map(_new_record, zip(keys, new_values, new_headers, times_ms, offsets, strict=False)))
-        lacking, invalid = self._incomplete(raw)
+        lacking, invalid = self._incomplete(raw, inputs)
         for index, names in self._invalid_fields(raw, columns).items():
             invalid.setdefault(index, []).extend(names)
+        for index in ratings:
+            results[index] = with_doubt_of(inputs[index], results[index], self._sources)
         for index, names in invalid.items():
-            header = INVALID_HEADER, invalid_header(names).encode()
-            results[index] = results[index]._replace(headers=(*results[index].headers, header))
-        for index in doubtful:
-            results[index] = with_doubt_of(inputs[index], results[index])
+            results[index] = rated_at_most("good", results[index], names)
+        for index in bad:
+            results[index] = rated_at_most("bad", results[index])
         for index in lacking - bad:
             results[index] = results[index]._replace(headers=(*results[index].headers, PARTIAL))
         if payloads and None in values:  # tombstones
@@ -178,21 +185,22 @@ class Interpreter:
                         invalid.setdefault(index, []).append(name)
         return invalid
 
-    def _incomplete(self, raw: Mapping[str, list[Any]]) -> tuple[set[int], dict[int, list[str]]]:
-        """The messages that lack a reading, and the fields in which a device has reported a failure with null.
+    def _incomplete(
+        self, raw: Mapping[str, list[Any]], inputs: Sequence[Record]
+    ) -> tuple[set[int], dict[int, list[str]]]:
+        """The messages that lack a reading, and the fields in which their sender has reported a failure with null.
 
-        In a complete message with other values, a null may only mean that there is nothing new.
+        The empty cells of a file are no failures, and a record with declared types lists its own.
         """
         lacking, failed = set[int](), dict[int, list[str]]()
-        names = [name for name in self._readings if not name.endswith("*")] if self.reads_devices else []
+        names = [name for name in self._readings if not name.endswith("*")]
         if not any(UNSET in raw[name] or None in raw[name] for name in names):
             return lacking, failed
         for index, row in enumerate(zip(*map(raw.__getitem__, names), strict=True)):
-            if UNSET in row:
+            if self.reads_devices and UNSET in row:
                 lacking.add(index)
-            nulls = [name for name, value in zip(names, row, strict=True) if value is None]
-            if nulls and (index in lacking or (self.is_fixed and len(nulls) == len(row))):
-                failed[index] = nulls
+            if None in row and (self.reads_devices or not (self._reads_files or raw_types(inputs[index]))):
+                failed[index] = [name for name, value in zip(names, row, strict=True) if value is None]
         return lacking, failed
 
     def _without_readings(self, raw: Mapping[str, list[Any]], values: Sequence[bytes | None]) -> set[int]:
@@ -260,7 +268,9 @@ class Interpreter:
     def _typed_headers(self, headers: Headers, flattened: tuple[tuple[str, FieldType], ...] = ()) -> Headers:
         inherited = {} if self._readings else parse_types(dict(headers).get(TYPES_HEADER))
         types = {name: known for name, known in inherited.items() if (name,) not in self._consumed}
-        stale = (TYPES_HEADER, VALUE_ID_HEADER, *(KEY_ID_HEADER for rule in self.rules if rule.name == "key"))
+        stale = [TYPES_HEADER, VALUE_ID_HEADER, *(KEY_ID_HEADER for rule in self.rules if rule.name == "key")]
+        if self._readings:  # it has the names of the payload
+            stale.append(INVALID_HEADER)
         kept = tuple([header for header in headers if header[0] not in stale])
         return kept + types_header(types | self._types | dict(flattened))
 

@@ -6,8 +6,8 @@ from collections.abc import Callable, Collection
 from decimal import Decimal
 from typing import Any
 
-from headworks.model.signals.validity import INVALID_HEADER, QUALITY, invalid_fields, is_outage_marker, quality_named
-from headworks.records.doubtful_readings import inherited_quality
+from headworks.model.signals.validity import QUALITY, is_outage_marker
+from headworks.records.doubtful_readings import rating_of
 from headworks.records.sql.rows import plain_value
 from headworks.records.sql.statements import ALONE, columns_of
 from headworks.records.typed_records import decode_fields
@@ -83,12 +83,12 @@ def readings_in(record: Record, names: Collection[str]) -> dict[str, Any]:
     pairs = zip(map(str.casefold, columns_of(fields)), fields.values(), strict=True)
     given = {name: value for name, value in pairs if value is not None}
     values = {name: _usable(value) for name, value in given.items()}
-    if quality_named(quality := given.get(QUALITY) or inherited_quality(record.headers)) == "bad":
-        values = dict.fromkeys(names) | {QUALITY: quality}
+    rating = rating_of(record)
+    if rating.quality == "bad":
+        values = dict.fromkeys(names) | {QUALITY: given.get(QUALITY, "bad")}
     elif all(value is None for value in values.values()):
         return dict.fromkeys(names)
-    if header := dict(record.headers).get(INVALID_HEADER):
-        values = dict.fromkeys(map(str.casefold, invalid_fields(header))) | values
+    values = dict.fromkeys(rating.invalid) | values
     values["time"] = record.timestamp_ms / 1000
     return {name: values[name] for name in names if name in values}
 

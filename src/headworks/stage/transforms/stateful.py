@@ -12,15 +12,18 @@ import msgspec
 from headworks.errors import Conflict, Refused
 from headworks.model.records.field_types import FieldTypes
 from headworks.model.signals.counters import CounterState, Reading
+from headworks.model.signals.validity import GOOD, is_outage_marker
 from headworks.model.stage.positions import Position
 from headworks.model.stage.record_counts import Outcome
 from headworks.model.stage.specs import StageSpec, StateSpec
+from headworks.records.doubtful_readings import rating_of, ratings_of
 from headworks.records.event_order import is_late, order_ms
 from headworks.records.sql.counters import Counters
 from headworks.records.sql.latest import key_filter
 from headworks.records.sql.record_query import RecordQuery, without_stale_schema_ids
 from headworks.records.sql.state import LAST_OUTPUT, PREVIOUS
 from headworks.records.truncation import is_marker, marker_indexes
+from headworks.records.typed_records import decode_fields
 from headworks.stage.delivery import Delivery
 from headworks.stage.interface import Batch, Ends
 from headworks.stage.kafka.partition_merge import PartitionMerge
@@ -160,8 +163,21 @@ class KeyState(msgspec.Struct, array_like=True, gc=False):
 _decode, _encode = msgspec.msgpack.Decoder(KeyState).decode, msgspec.msgpack.Encoder().encode
 
 
+def _lacks(record: Record, fields: set[str]) -> bool:
+    """Whether there are fields, and all of them are invalid."""
+    if not fields:
+        return False
+    rating, values = rating_of(record), decode_fields(record.value) or {}
+    markers = {name.casefold() for name, value in values.items() if is_outage_marker(value)}
+    return rating.quality == "bad" or fields <= rating.invalid | markers
+
+
 class StatefulSql(Sql):
-    """A SELECT on each record and the earlier ones of its key. A record that fails leaves the state unchanged."""
+    """A SELECT on each record and the earlier ones of its key. A record that fails leaves the state unchanged.
+
+    Results are computed from valid readings, so an invalid one does not become `previous` or `last_output`. It does for
+    a query that only compares with these, which must pass on the next valid reading even if its value has not changed.
+    """
 
     def __init__(self, stage: StageSpec, types: FieldTypes, lookups: Lookups | None, store: StateStore) -> None:
         super().__init__(stage.sql, types, lookups)
@@ -175,6 +191,10 @@ class StatefulSql(Sql):
         calls = self._query.state.latest
         self.latest = LatestValues(calls, stage.late_s, key_filter(stage.sql)) if calls else None
         self._is_per_key = self._query.state.is_per_key or self._skips_late
+        self._inputs, self._outputs = (
+            set[str]() if self._query.reads_quality else self._query.state.computed_from(table)
+            for table in (PREVIOUS, LAST_OUTPUT)
+        )
 
     def apply(self, _: str, partition: int, records: Sequence[Record]) -> Result:
         query = self._query_for(records)
@@ -191,7 +211,7 @@ class StatefulSql(Sql):
         return result
 
     def _apply_batch(self, query: RecordQuery, partition: int, records: Sequence[Record]) -> list[Record] | None:
-        if not query.prefers_batch(records) or marker_indexes(records):
+        if not query.prefers_batch(records) or marker_indexes(records) or (self._inputs and ratings_of(records)):
             return None
         latest, previous = dict[bytes, Record](), list[Record | None]()
         for record in records:
@@ -249,13 +269,19 @@ class StatefulSql(Sql):
                 failed[number] = error.message
                 continue
             outputs += [without_stale_schema_ids(result, record) for result in results]
-            last_output = (results[-1] if results else state.last_output) if keeps_output else None
+            previous: Record | None = record
+            last_output = results[-1] if results else state.last_output
+            if query.has_marker or query.rating is not GOOD:
+                previous = state.previous if _lacks(record, self._inputs) else record
+                last_output = state.last_output if results and _lacks(results[-1], self._outputs) else last_output
             if not results or query.miss:
                 outcomes.setdefault(query.outcome(results), []).append(number)
             if self._skips_late or has_counters:
                 self._late_keys.observe(record.key or b"", is_late=query.counters.was_late)
             time_ms = state.time_ms if query.counters.was_late else record.timestamp_ms  # or the key might expire
-            state = KeyState(partition, time_ms, record if keeps_input else None, last_output)
+            state = KeyState(
+                partition, time_ms, previous if keeps_input else None, last_output if keeps_output else None
+            )
             if has_counters:
                 state.counters, state.before_resets = self._advanced(query.counters)
                 self._report_guesses(query.counters, record.key)

@@ -139,6 +139,7 @@ class WindowDelivery(Delivery):
             (record, "the record's timestamp is more than a day ahead of the system clock") for record in future
         ]
         self._dead_letter(partition, failures)
+        self._query.validity.note_late(late)
         self.counts += RecordCounts(received=len(failures), late=len(late), dead=len(future))
         self._update_progress(late=self.progress.late + len(late))
         self._needs_checkpoint = True  # or a restart would reject them again

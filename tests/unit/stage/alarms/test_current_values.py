@@ -56,8 +56,8 @@ def rule_of(**settings: Any) -> AlertRule:
         ("level > 3", {"level": 4}, {"level": 0, "quality": "bad"}, False),
         ("level > 3", {"level": 4}, {"level": 0, "quality": "Bad_Stale", "error": None}, False),
         ("level > 3", {"level": 4}, {"level": 0, "quality": "Uncertain"}, False),
-        ("level > 3", {"level": 4}, {"level": 0, "other": None, "quality": "bad"}, True),  # another register failed
-        ("level > 3", {"level": 4}, {"level": 0, "quality": 192}, True),
+        ("level > 3", {"level": 4}, {"level": 0, "other": None, "quality": "bad"}, False),
+        ("level > 3", {"level": 4}, {"level": 0, "quality": 192}, False),
         ("level > 3", {"level": 4}, {"level": "1.5"}, True),
         ("level < 3", {"level": 2}, {"level": "E-17"}, False),
         ("level < low", {"level": 2, "low": 3}, {"level": "E-17", "low": 3}, False),

@@ -1,5 +1,6 @@
 """The option `sample`: the latest readings of OPC UA variables as one row per device."""
 
+from collections import defaultdict
 from collections.abc import Sequence
 
 import msgspec
@@ -9,6 +10,8 @@ from headworks.connector_api.polling.fields import RESERVED
 from headworks.connectors.opcua.runtime.session import stored_value
 from headworks.connectors.opcua.runtime.variables import Variable
 from headworks.model.records.field_types import FLOAT64, TEXT, FieldType
+from headworks.model.signals.validity import worst
+from headworks.records.doubtful_readings import poll_headers
 from headworks.records.typed_records import types_header
 from headworks.streams.log.record_batch import Record
 
@@ -34,18 +37,19 @@ class SampledRow:
 
     def record(self, time_ms: int) -> Record | None:
         """None until each variable has a value or has failed. A field's type is that of its last value."""
-        fields, qualities, changed_types = dict(self._columns), set(), {}
+        fields, qualities, changed_types = dict(self._columns), defaultdict[str, list[str]](list), {}
         for name, variable in self._variables.items():
             if variable.circumstances is None:
                 return None
             fields[name] = value = stored_value(variable.value)
-            qualities.add(variable.circumstances.quality)
+            qualities[variable.circumstances.quality].append(name)
             if value is not None and self._types.get(name) is not (kind := TEXT if isinstance(value, str) else FLOAT64):
                 changed_types[name] = kind
         if changed_types:
             self.declare(changed_types)
-        fields["quality"] = next(quality for quality in ("bad", "uncertain", "good") if quality in qualities)
-        return Record(self._key, msgspec.json.encode(fields), self._headers, time_ms)
+        fields["quality"] = quality = worst(*qualities)
+        headers = self._headers + poll_headers(quality, qualities["bad"], qualities["uncertain"])
+        return Record(self._key, msgspec.json.encode(fields), headers, time_ms)
 
 
 def sampled_rows(variables: Sequence[Variable], default_key: str) -> list[SampledRow]:
