@@ -13,6 +13,7 @@ from headworks.errors import Conflict
 from headworks.model.stage.positions import WINDOW, Position
 
 CLOCK_MS_MIN, CLOCK_MS_MAX = 10**12, 10**13  # the years 2001 to 2286
+SECONDS_MAX = 2**31  # the year 2038; a larger number is more likely a counter
 _NOTE = re.compile(r"(\d+)-(\d+) (\d+) ([0-9a-f]*) ([0-9a-f]*)")
 
 
@@ -31,9 +32,11 @@ class EntryId(NamedTuple):
         return cls(*map(int, text.split(b"-")))
 
     @property
-    def is_time(self) -> bool:
-        """Whether the ID looks like a time rather than a counter."""
-        return CLOCK_MS_MIN <= self.ms < CLOCK_MS_MAX
+    def time_ms(self) -> int | None:
+        """None if the ID looks like a counter. A producer may have chosen Unix seconds."""
+        if CLOCK_MS_MIN <= self.ms < CLOCK_MS_MAX:
+            return self.ms
+        return self.ms * 1000 if CLOCK_MS_MIN <= self.ms * 1000 < SECONDS_MAX * 1000 else None
 
 
 class Entry(NamedTuple):

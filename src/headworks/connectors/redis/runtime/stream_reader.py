@@ -148,7 +148,7 @@ class StreamSource:
         If IDs are times, the entries up to the bookmark's are survivors that were already read. Counters start over.
         """
         lost_at = page.bookmark
-        if lost_at.id.is_time and page.bookmarked is None:
+        if lost_at.id.time_ms and page.bookmarked is None:
             bookmark = self._bookmark_up_to(str(lost_at.id))
         else:
             bookmark = self._start_of(page.stream)
@@ -212,7 +212,7 @@ def _entries(response: list[Any] | None) -> list[Entry]:
 
 
 def _added_at_ms(entry: Entry) -> int:
-    return entry.id.ms if entry.id.is_time else round(time.time() * 1000)
+    return entry.id.time_ms or round(time.time() * 1000)
 
 
 def _record(entry: Entry, offset: int) -> Record:
