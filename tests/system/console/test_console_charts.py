@@ -120,7 +120,7 @@ def test_imported_rows_are_charted_against_a_time_field(here: Site, tab: Tab) ->
     rows = [f"{day:02}.03.2024 08:00;00{sensor};{day * sensor},5" for day in range(31, 0, -1) for sensor in range(9)]
     file = here.root / "logger.csv"
     file.write_text("\n".join(["measured;sensor;celsius", *rows]))
-    here.hw("topic", "produce", "imported", "--csv", str(file)).good()
+    here.hw("topic", "produce", "imported", "--csv", str(file), "--string", "measured").good()
     tab.open("topics/imported?chart=value.celsius")
     tab.page.get_by_role("combobox", name="Time axis").select_option(label="measured")
     expect_chart(tab, "1 series from 0.5 to 248.5")

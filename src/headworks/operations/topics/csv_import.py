@@ -2,6 +2,8 @@
 
 The file is read several times: to infer types, to validate the records, and to write them. All passes use a temporary
 copy, so that stdin works and a file that changes meanwhile cannot bypass validation.
+
+A row has its own time if the file has one, so a row that the topic already has is recognized and skipped.
 """
 
 import json
@@ -28,10 +30,12 @@ from headworks.model.signals.validity import INVALID_HEADER, OUTAGE_MARKERS, inv
 from headworks.model.specs import DEFAULT_RETENTION_S, TopicSpec
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.listener import Reporter
+from headworks.operations.topics.imported_rows import FileRows
 from headworks.operations.topics.records import parse_headers, writable_topic
 from headworks.records.conversion import ReadRecords
 from headworks.records.event_order import IMPORTED_HEADER
 from headworks.records.typed_records import encode_exact
+from headworks.stage.signals.device_time import stamp
 from headworks.stage.transforms.fields import Interpreter
 from headworks.streams.client import dead_letters
 from headworks.streams.client.interface import KafkaClient
@@ -40,6 +44,7 @@ from headworks.tabular.columns import BLANKS, BadCell, Column, resolve_types
 from headworks.tabular.exports import open_export
 from headworks.tabular.layout import CsvOptions
 from headworks.tabular.repeated_hour import RepeatedTime, resolve_in_sequence
+from headworks.tabular.time_columns import find_time_columns, has_time_column
 from headworks.tabular.time_parts import TimeParts
 from headworks.tabular.times import TimeReader, time_columns_of, with_zone_names
 
@@ -47,14 +52,26 @@ RECORD_BYTES_MAX = 1_000_000  # below Kafka's default message size limit
 BATCH_BYTES = 400_000
 SAMPLE_ROWS = 100_000  # show the order of day and month
 PART_ROWS = 200  # show which columns are part of the time
+NO_TIME_HINT = "if a column is not the time of the rows, pass `--string COLUMN`"
 _NO_TIME = "none"
 _INSTANT = "hw_instant"  # the member that passes a row's time to the interpreter
 
 
 class CsvTable:
-    """A parsed file. `strings` adds to the columns in `options.strings`, but may include unknown ones."""
+    """A parsed file. `strings` adds to the columns in `options.strings`, but may include unknown ones.
 
-    def __init__(self, file: IO[bytes], options: CsvOptions, strings: Collection[str] = (), zone: tzinfo = UTC) -> None:
+    With `finds_time`, an undeclared time column sets the timestamps, and also stays a field.
+    """
+
+    def __init__(
+        self,
+        file: IO[bytes],
+        options: CsvOptions,
+        strings: Collection[str] = (),
+        zone: tzinfo = UTC,
+        *,
+        finds_time: bool = False,
+    ) -> None:
         self._interpreter, time_rule = _interpreter(options.fields, zone)
         rules = [rule for rule in self._interpreter.rules if rule.path] if self._interpreter else []
         rules = [rule for rule in rules if rule.name != "time"]
@@ -84,18 +101,39 @@ class CsvTable:
         if not (self._interpreter and self._interpreter.is_fixed):
             self._field_names = {name: fields or [name] for name, fields in self._field_names.items()}
         self._times, self._options = None, options
+        self._is_time_detected = not time_rule
+        rows = [row.cells for row in islice(self.layout.rows(self._text), PART_ROWS)]
+        sample = {name: [cells[index].strip() for cells in rows] for index, name in enumerate(names)}
+        reserved = {*options.strings, options.key_column or "", *(rule.path[0] for rule in rules)}
+        key_index = next((names.index(rule.path[0]) for rule in rules if rule.name == "key"), self._key_index)
+        candidates = {name: cells for name, cells in sample.items() if name not in options.strings}
         if time_rule:
-            rows = [row.cells for row in islice(self.layout.rows(self._text), PART_ROWS)]
-            sample = {name: [cells[index].strip() for cells in rows] for index, name in enumerate(names)}
-            reserved = {*options.strings, options.key_column or "", *(rule.path[0] for rule in rules)}
-            self._parts = TimeParts(
+            parts = TimeParts(
                 time_columns, sample, reserved, has_format=bool(time_rule.pattern), has_zone=bool(time_rule.zone)
             )
-            self._times = TimeReader(self._parts, zone, time_rule.zone, time_rule.pattern, export.preamble)
-            self._time_indices, self._time_nulls = list(map(names.index, self._parts.columns)), time_rule.nulls
-            key_index = next((names.index(rule.path[0]) for rule in rules if rule.name == "key"), self._key_index)
-            self._resolved = self._resolve_times(self._times, key_index)
-            self.warnings += filter(None, [self._times.warning, *self._times.column_warnings()])
+            times = TimeReader(parts, zone, time_rule.zone, time_rule.pattern, export.preamble)
+            self._read_times(parts, times, list(map(names.index, parts.columns)), time_rule.nulls, key_index)
+        elif finds_time and rows and has_time_column(candidates):
+            try:
+                time_columns = find_time_columns(candidates, reserved)
+                parts = TimeParts(time_columns, sample, reserved, has_format=False, has_zone=False)
+                times = TimeReader(parts, zone, None, "", export.preamble)
+                self._read_times(parts, times, list(map(names.index, parts.columns)), (), key_index)
+            except Refused as error:
+                raise Refused(error.message, hint="; ".join(filter(None, [error.hint, NO_TIME_HINT]))) from error
+
+    @property
+    def has_times(self) -> bool:
+        """Whether the rows have their own timestamps."""
+        return self._times is not None
+
+    def _read_times(
+        self, parts: TimeParts, times: TimeReader, indices: list[int], nulls: Collection[str], key_index: int | None
+    ) -> None:
+        self._parts, self._times = parts, times
+        self._time_indices, self._time_nulls = indices, nulls
+        self._resolved = self._resolve_times(times, key_index)
+        self.warnings += filter(None, [times.warning, *times.column_warnings()])
 
     def close(self) -> None:
         """Delete the temporary data."""
@@ -156,7 +194,7 @@ class CsvTable:
         return self._resolved.get(line, second_ms if choice == "second" else first_ms)
 
     def __iter__(self) -> Iterator[tuple[int, Record]]:
-        """Yield the line number and record of each row. Its timestamp is 0 unless a field sets it."""
+        """Yield the line number and record of each row. Its timestamp is 0 if it has no time."""
         now_ms = near_ms = time.time_ns() // 1_000_000
         for line, cells in self.layout.rows(self._text):
             key = None if self._key_index is None else cells[self._key_index].strip().encode()
@@ -169,6 +207,7 @@ class CsvTable:
                 instant[_INSTANT] = _NO_TIME if text in self._time_nulls else self._instant(self._times, line, text)
                 if instant[_INSTANT] is None:
                     continue
+            detected_ms = instant.pop(_INSTANT, None) if self._is_time_detected else None
             record = Record(key, encode_exact({**fields, **instant}))
             if self._interpreter:
                 near_ms = time_ms if type(time_ms := instant.get(_INSTANT)) is int else near_ms
@@ -177,6 +216,11 @@ class CsvTable:
                 except Refused as error:
                     raise Refused(f"line {line}: {error.message}", hint=error.hint) from error
                 near_ms = record.timestamp_ms
+            if type(detected_ms) is int:
+                if problem := stamp({}, detected_ms, now_ms, inf)[1]:
+                    hint = f"check its zone with `--field 'time=COLUMN zone=ZONE'`; {NO_TIME_HINT}"
+                    raise Refused(f"the time on line {line} is {problem}", hint=hint)
+                record = record._replace(timestamp_ms=detected_ms)
             if len(record.value or b"") + len(record.key or b"") > RECORD_BYTES_MAX:
                 raise Refused(f"the record on line {line} is larger than {RECORD_BYTES_MAX:,} bytes")
             yield line, self._with_invalid(record, cells, fields) if None in fields.values() else record
@@ -241,7 +285,7 @@ def import_csv(
     key = None if choice["key"] is None else choice["key"].encode("utf-8", "surrogateescape")
     headers = dead_letters.with_provenance(Record(key, b"", parse_headers(choice["headers"])), "hw", spec).headers
     headers += ((IMPORTED_HEADER, b"csv"),)
-    zone = parse_zone(applied_spec(client).zone) if options.fields else UTC
+    zone = parse_zone(applied_spec(client).zone)
 
     def completed(row: Record) -> Record:
         return row._replace(key=row.key or key, headers=headers + row.headers)
@@ -249,16 +293,19 @@ def import_csv(
     with tempfile.TemporaryFile() as copy, ExitStack() as stack:
         shutil.copyfileobj(source, copy)
         try:
-            table, readers, total = CsvTable(copy, options, _string_fields(spec), zone), ReadRecords(), 0
+            table = CsvTable(copy, options, _string_fields(spec), zone, finds_time=True)
             stack.callback(table.close)
-            invalid = 0
+            readers, rows = ReadRecords(), FileRows()
+            total = invalid = 0
             retention_s = (spec.retention_s if spec else DEFAULT_RETENTION_S) or inf
             for line, row in table:
                 if fault := readers.usable(completed(row), spec)[1]:
                     raise Refused(f"line {line} is not valid for {name}: {fault}")
                 if 0 < row.timestamp_ms / 1000 < time.time() - retention_s:
                     hint = "the record could be deleted at once; import past readings with `hw topic load`"
+                    hint += f"; {NO_TIME_HINT}"
                     raise Refused(f"the time on line {line} is beyond the retention of {name}", hint=hint)
+                rows.add(row)
                 total += 1
                 invalid += any(header == INVALID_HEADER for header, _ in row.headers)
         except Refused as error:
@@ -266,23 +313,32 @@ def import_csv(
             raise Refused(
                 escape_controls(f"cannot import {source.name}: {error.message}"), hint=escape_controls(hint)
             ) from None
-        for warning in table.warnings:
-            report(escape_controls(warning), "yellow")
-        if table.layout.title_rows:
-            report(f"skipped {pluralize(table.layout.title_rows, 'title row')} above the header")
-        if invalid:
-            report(
-                f"{pluralize(invalid, 'record')} with a marker in place of a value, which counts as an invalid reading"
-            )
+        _report_notes(table, invalid, report)
+        if table.has_times and rows.find_in(cluster, name):
+            known = total - sum(1 for _ in rows.unknown(completed(row) for _, row in table))
+            if known:
+                report(f"skipped {pluralize(known, 'row')} that an earlier import has written")
+            total -= known
         producer, written = cluster.producer(), 0
         try:
-            for batch in _batches(completed(row) for _, row in table):
+            for batch in _batches(rows.unknown(completed(row) for _, row in table)):
                 producer.append(name, batch, choice["partition"])
                 written += len(batch)
         finally:
             if written < total:
                 report(f"the import is incomplete: {written:,} of {total:,} records were acknowledged", "yellow")
     report(f"{pluralize(total, 'record')} written to {name}")
+
+
+def _report_notes(table: CsvTable, invalid: int, report: Reporter) -> None:
+    for warning in table.warnings:
+        report(escape_controls(warning), "yellow")
+    if table.layout.title_rows:
+        report(f"skipped {pluralize(table.layout.title_rows, 'title row')} above the header")
+    if invalid:
+        report(f"{pluralize(invalid, 'record')} with a marker in place of a value, which counts as an invalid reading")
+    if not table.has_times:
+        report("the rows have no time, so they get the current one, and another import would add them again")
 
 
 def _batches(records: Iterator[Record]) -> Iterator[list[Record]]:

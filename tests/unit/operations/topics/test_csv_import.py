@@ -146,3 +146,37 @@ def test_a_value_that_a_field_cannot_interpret_rejects_the_file(field, message):
 def test_a_numeric_marker_matches_every_spelling_of_the_number():
     assert [row["a"] for row in parse(b"a,b\n-9999.0,D\n2.5,D\n", nulls=("-9999",))] == [None, 2.5]
     assert [row["c"] for row in parse(b"a;b\n-999,90;E\n2,5;E\n", fields=("c=a float null=-999,9",))] == [None, 2.5]
+
+
+def timestamps(content, **options):
+    table = CsvTable(io.BytesIO(content.encode()), CsvOptions(**options), finds_time=True)
+    return [(record.timestamp_ms, json.loads(record.value)) for _, record in table]
+
+
+@pytest.mark.parametrize(
+    ("content", "options", "time_ms"),
+    [
+        ("time;kg\n2026-03-02T08:00:00Z;4,5", {}, 1772438400_000),
+        ("Datum;Uhrzeit;kg\n02.03.2026;08:00;4,5", {}, 1772438400_000),
+        ("timestamp;kg\n1772438400;4,5", {"fields": ("kg=kg float",)}, 1772438400_000),
+        ("hired;kg\n2026-03-02;4,5", {"strings": ("hired",)}, 0),
+        ("sensor;kg\na;4,5", {}, 0),
+    ],
+)
+def test_the_time_column_is_detected_and_stays_a_field(content, options, time_ms):
+    ((timestamp_ms, fields),) = timestamps(content, **options)
+    assert (timestamp_ms, [fields]) == (time_ms, parse(content, **options))
+
+
+@pytest.mark.parametrize(
+    ("content", "problem"),
+    [
+        ("made,sold\n2026-03-02,2026-03-04", "its time column is unknown"),
+        ("time,kg\n2126-03-02 08:00,1", "in the future"),
+        ("time,kg\nlate,1", "late"),
+    ],
+)
+def test_a_doubtful_time_column_is_refused(content, problem):
+    with pytest.raises(Refused, match=problem) as refusal:
+        timestamps(content)
+    assert "--string COLUMN" in refusal.value.hint

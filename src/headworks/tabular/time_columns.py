@@ -17,6 +17,11 @@ _CLOCK_TITLE = re.compile(r"(time|uhrzeit|zeit|tijd)( ?[,(\[].*| (utc|gmt).*)?",
 _HOUR = re.compile(r"hour|hr|stunde|hora|heure|uur|ora", re.IGNORECASE)
 
 
+def has_time_column(sample: Sample) -> bool:
+    """Whether any column may have the time, even if `find_time_columns` cannot tell which."""
+    return any(name.lower() in _TITLES or _dates(cells) for name, cells in sample.items())
+
+
 def find_time_columns(sample: Sample, reserved: Collection[str]) -> list[str]:
     """A time, or a date and a time of day that is not `reserved`. Raises Refused."""
     titled = {name.lower(): name for name in sample if name.lower() in _TITLES}
