@@ -37,6 +37,7 @@ from headworks.model.signals.device_readings import (
 )
 from headworks.model.signals.devices import DeviceState, Labels
 from headworks.model.signals.validity import ON_CHANGE, UNKNOWN, Quality, Timing
+from headworks.records.event_order import is_late
 from headworks.signals.intervals import (
     SCORE_MAX,
     TRANSIT_S,
@@ -145,8 +146,16 @@ class StageDevices:
                 return self.latest.update_packed(batches)
             records = newest_records(batches)
         if not ignores_cadences:
+            records = [item for item in records if item.cadence.estimates or not self._precedes_earlier_run(item)]
             records = [item if item.cadence.score >= SCORE_MAX else self._with_known_cadence(item) for item in records]
         return self.latest.update(records) if records else 0
+
+    def _precedes_earlier_run(self, record: LatestRecord) -> bool:
+        """A restarted stage cannot know that its first record of a device is a delayed one."""
+        known = self.latest.get(record.key, record.shape)
+        if known is None or known.is_retained or self.status.is_exhaustive:
+            return False
+        return known.stored_s < self.status.started_s and is_late(record.time_ms, known.time_ms)
 
     def _note_dropped(self, previous: DeviceUpdate, *, has_evicted: bool) -> None:
         """The table also has the devices of earlier runs, so it may reach a limit that the stage does not."""

@@ -196,7 +196,7 @@
 - section: StageState
   at: stages.s.state
   file: {stages: {s: {from: t, to: u, sql: select previous.c as c from records}}}
-  set: {expire: 9d, max_size: 9MB, late: skip}
+  set: {expire: 9d, max_size: 9MB, late: process}
 - {section: Unit, app: true, at: services.web, with: {node: any}, set: {node: every, exclusive: true}}
 - {section: Unit, app: true, at: services.web, with: {node: any, exclusive: true}, set: {lease: 90s}}
 - {section: Needs, app: true, at: services.web.needs, file: &placed {services: {web: {node: any}}}, set: {memory: 1GB, cpus: 1}}

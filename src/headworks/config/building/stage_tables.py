@@ -3,16 +3,19 @@
 import re
 from collections.abc import Mapping
 
+from msgspec.structs import replace
+
 from headworks.config.building.credentials import check_literal_password
 from headworks.config.building.declared import Declared
 from headworks.config.reading.suggestions import did_you_mean
-from headworks.config.schema.stages import Stage
+from headworks.config.schema.stages import Stage, StageState
 from headworks.connector_api.declaration import UNRESOLVED
 from headworks.connector_api.lookups import LOOKUPS, parse_lookup
 from headworks.model.cluster.origin import QUALIFIED_KEY_SQL
 from headworks.model.specs import TopicSpec
-from headworks.model.stage.specs import StageSpec
+from headworks.model.stage.specs import StageSpec, StateSpec
 from headworks.records.sql.text import LONE_WINDOW_FUNCTION, has_lone_window_function
+lazy from headworks.records.sql.state import LAST_OUTPUT, PREVIOUS
 lazy from headworks.records.sql.statements import state_references
 
 _TABLE = re.compile(r"(?!(records|previous|last_output)$|sqlite_)[a-z_][a-z0-9_]{0,63}", re.ASCII)
@@ -57,6 +60,16 @@ def check_state(declared: Declared, stage: StageSpec, sql: str) -> None:
             declared.refuse(("sql",), problem, "move the query to a stage of its own")
     elif stage.state is not None:
         declared.warn(("state",), "`state` has no effect", "refer to `previous` or `last_output` in `sql`")
+
+
+def with_late_default(stage: StageSpec, settings: StageState | None, sql: str) -> StageSpec:
+    """`skip` protects `previous` and `last_output`. Counters and `latest` have their own rules for late records."""
+    if settings is not None and "late" in settings.model_fields_set:
+        return stage
+    state = state_references(sql, stage.lookups)
+    if state.columns_of(PREVIOUS) or state.columns_of(LAST_OUTPUT):
+        return replace(stage, state=replace(stage.state or StateSpec(), late=StageState().late))
+    return replace(stage, state=stage.state and replace(stage.state, late=StateSpec().late))
 
 
 def check_state_per_node(declared: Declared, stage: StageSpec, sql: str) -> None:

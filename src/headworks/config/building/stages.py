@@ -16,7 +16,13 @@ from headworks.config.building.credentials import admitted, check_literal_passwo
 from headworks.config.building.declared import Declared
 from headworks.config.building.device_lists import build_device_interval, build_lists, build_units
 from headworks.config.building.similar_stages import suggest_device_lists
-from headworks.config.building.stage_tables import build_lookups, check_lookup_topics, check_state, check_state_per_node
+from headworks.config.building.stage_tables import (
+    build_lookups,
+    check_lookup_topics,
+    check_state,
+    check_state_per_node,
+    with_late_default,
+)
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.text_files import read_text
 from headworks.config.reading.variables import VariableError, expand
@@ -108,6 +114,7 @@ def build_stage(declared: Declared) -> StageSpec | None:
         declared.refuse(("fields",), "the fields are larger than 128 KiB", "move them to `tags`", key=True)
     if (sql or stage.state) and (text := _with_files(sql)) is not None:
         check_state(declared, stage, text)
+        stage = with_late_default(stage, settings.state, text)
     return stage
 
 

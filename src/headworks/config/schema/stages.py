@@ -33,9 +33,10 @@ class StageState(Section):
         description="The memory for the state of each target. At this limit, the stage waits and raises an alert.",
     )
     late: Annotated[LateRecords, one_of] = Field(
-        default="process",
+        default="skip",
         description="`skip` counts a record that is older than the newest of its key as late, and does not run the "
-        "query on it. `process` takes records in the order of arrival.",
+        "query on it. `process` takes records in the order of arrival, which is the default for a query without "
+        "`previous` or `last_output`.",
     )
 
 

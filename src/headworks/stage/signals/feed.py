@@ -1,4 +1,4 @@
-"""Reports the latest stored record of each key, and the status of the source, to the system process.
+"""Reports the newest stored record of each key, and the status of the source, to the system process.
 
 See `model/signals/device_readings.py` for the protocol, and `headworks/signals/` for the receiver.
 """
@@ -42,6 +42,7 @@ from headworks.records.doubtful_readings import PARTIAL, with_quality_field, wit
 from headworks.records.event_order import HISTORICAL, RETAINED, is_imported
 from headworks.records.frames import Frame
 from headworks.signals.intervals import after_gap, message_gap_s
+from headworks.stage.signals.late_records import CurrentRecords
 from headworks.stage.signals.topic_tail import shape_of, shapes_of, written_since
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.log.record_batch import Headers, Record
@@ -120,6 +121,7 @@ class DeviceFeed:
         self._shapes: dict[bytes | None, int] = {}  # by key, if the fields are fixed
         self._clock = clock
         self._latest = LatestRecords()
+        self._current = CurrentRecords(self._held_values)
         self._unconfirmed: dict[int, LatestBatch] = {}  # the last batches, each by the number that precedes it
         self._last_reading = 0  # its number
         self._lock = threading.Lock()
@@ -141,8 +143,12 @@ class DeviceFeed:
             frame = Frame.of(records)
             if PARTIAL[0] in frame.header_names:
                 frame = Frame.of(list(map(without_missing, records)))
+            if not self._status.is_exhaustive:  # otherwise the source reads each value in its true order
+                frame = Frame.of(self._current.select(frame, round(time.time() * 1000)))
+            if not frame:
+                return
             columns = _Columns.of(frame, first_number)
-            if len(columns.keys) < len(records) and any(item.value and not _is_reading(item) for item in records):
+            if len(columns.keys) < len(frame) and any(item.value and not _is_reading(item) for item in records):
                 self._note_dropped(SIZE_LIMIT, now_s)
             if HISTORICAL[0] in frame.header_names:
                 columns = columns.picked(
@@ -151,6 +157,11 @@ class DeviceFeed:
             if columns.keys:
                 with self._lock:
                     self._store(self._newest(columns, now_s, has_retained=bool(frame.retained)))
+
+    def _held_values(self, key: bytes) -> list[tuple[int, bytes]]:
+        with self._lock:
+            records = self._latest.of_key(key.decode("utf-8", "replace"))
+        return [(record.time_ms, record.value) for record in records if not record.is_retained]
 
     def _store(self, newest: _Newest) -> None:
         batch = None if any(newest.retained) else newest.batch()

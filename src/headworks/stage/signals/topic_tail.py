@@ -11,11 +11,14 @@ import msgspec
 
 from headworks.model.signals.device_readings import RECORDS_MAX, TopicMark
 from headworks.records.doubtful_readings import without_missing
-from headworks.records.event_order import HISTORICAL, RETAINED
+from headworks.records.event_order import HISTORICAL, RETAINED, order_ms
+from headworks.records.frames import Frame
+from headworks.stage.signals.late_records import CurrentRecords
 from headworks.streams.client.group_offsets import offsets_at
 from headworks.streams.client.interface import END, START, KafkaClient, RecordBatch, StoredBatch
 from headworks.streams.log.record_batch import Record
 
+SHAPES_MAX = 1000  # with which a late record is compared
 ShapeOf = Callable[[bytes | None, bytes], int]
 _decode_fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
@@ -44,16 +47,25 @@ class NewestRecords:
     def __init__(self, shape: ShapeOf = shape_of) -> None:
         self._shape = shape
         self.records = dict[tuple[bytes, int], Record]()
+        self._shapes = set[int]()
+        self._current = CurrentRecords(self._held_values)
+
+    def _held_values(self, key: bytes) -> list[tuple[int, bytes]]:
+        records = filter(None, (self.records.get((key, shape)) for shape in self._shapes))
+        return [(order_ms(item), item.value) for item in records if item.value and RETAINED not in item.headers]
 
     def add(self, records: Sequence[Record]) -> None:
-        """A tombstone has the shape -1. A retained message does not replace a live one, nor does history."""
+        """A tombstone has the shape -1. Retained, historical and late records replace no live one."""
         newest, shape = self.records, self._shape
-        for record in (without_missing(record) for record in records if HISTORICAL not in record.headers):
+        live = [without_missing(record) for record in records if HISTORICAL not in record.headers]
+        for record in self._current.select(Frame.of(live)) if live else ():
             identity = record.key or b"", -1 if record.value is None else shape(record.key, record.value)
             if RETAINED in record.headers and RETAINED not in newest.get(identity, record).headers:
                 continue
             newest.pop(identity, None)
             newest[identity] = record
+            if len(self._shapes) < SHAPES_MAX:
+                self._shapes.add(identity[1])
         if len(newest) > 2 * RECORDS_MAX:
             self.records = dict(list(newest.items())[-RECORDS_MAX:])
 

@@ -10,7 +10,7 @@ from headworks.model.stage.specs import StageSpec, StateSpec
 from headworks.records.sql.advice import split_advice
 from headworks.records.sql.statements import stage_query_problem
 from headworks.stage.assemble import transform_of
-from headworks.stage.transforms import late_keys
+from headworks.stage.signals import late_records
 from headworks.stage.transforms.state_store import StateStore
 from headworks.streams.log.record_batch import Record
 
@@ -232,7 +232,7 @@ def test_a_late_reading_does_not_expire_its_counter():
 
 
 def test_a_key_that_stays_late_is_reported(monkeypatch):
-    monkeypatch.setattr(late_keys, "TOLERATED_S", 0.0)
+    monkeypatch.setattr(late_records, "TOLERATED_S", 0.0)
     transform = stage(DIFFERENCE, late="skip")
     feed(transform, (9, 1), (1, 1), (10, 1), (2, 1))
     assert not transform.warning
