@@ -8,6 +8,9 @@ Neither does the arrival time of a message that a broker has retained, or has qu
 
 `HISTORICAL` marks a reading that its source has fetched or received after the fact, with the device's time. It belongs
 to the history, but is no current value, and no evidence about the clock either.
+
+`WRONG_CLOCK` marks a reading that may belong to another time than its timestamp. Its values are not in doubt, so it
+ends alarms like any other, but totals get a note. See `stage/signals/clock_offsets.py`.
 """
 
 import time
@@ -22,6 +25,8 @@ RETAINED = ("hw-retained", b"1")  # a header and its value
 QUEUED_HEADER = "hw-queued"  # the length of the outage in milliseconds
 HISTORICAL = ("hw-historical", b"1")
 STILL_CURRENT = ("hw-historical", b"current")  # the last such reading, if the device has confirmed it
+WRONG_CLOCK = ("hw-clock", b"wrong")
+DEVICE_TIME_HEADER = "hw-device-time"  # the device's time in ISO 8601, if the arrival time has replaced it
 CLOCK_AHEAD_MS_MAX = 60_000
 _DAY_MS = 86_400_000
 _DIGITS_MAX = 18

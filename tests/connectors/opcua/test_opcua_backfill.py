@@ -220,7 +220,7 @@ def test_the_option_limits_the_age(plant: Plant) -> None:
 
 @pytest.mark.parametrize(
     ("ahead_s", "step_s", "expected"),
-    [(-3600, 0, [0, 1, 2]), (120, 0, [0, 1, 2]), (3600, 0, None), (-3600, 3600, None), (0, -3600, None)],
+    [(-3600, 0, [0, 1, 2]), (120, 0, [0, 1, 2]), (3600, 0, [0, 1, 2]), (-3600, 3600, None), (0, -3600, None)],
 )
 def test_a_wrong_clock_fills_the_outage_or_keeps_it(plant: Plant, ahead_s: int, step_s: int, expected: Any) -> None:
     plant.ahead_s = ahead_s
@@ -231,6 +231,9 @@ def test_a_wrong_clock_fills_the_outage_or_keeps_it(plant: Plant, ahead_s: int, 
         plant.set("a", 1, 2)
         stage.restart()
     assert stage.values("a") == (expected or [0, "BadInvalidTimestamp", 2])
+    if expected:
+        times_ms = [record.timestamp_ms for record in stage.of("a")]
+        assert all(abs(time_ms / 1000 - time.time()) < 100 for time_ms in times_ms), "the offset is corrected"
     orders_ms = list(map(order_ms, stage.of("a")))
     assert orders_ms == sorted(orders_ms) and orders_ms[-1] < time.time() * 1000 + 5000
     times_ms = [record.timestamp_ms for record in stage.of("plain")]

@@ -12,6 +12,7 @@ from headworks.connectors.opcua.runtime.change_records import ChangeColumns
 from headworks.connectors.opcua.runtime.session import Circumstances, decode, stored_value
 from headworks.connectors.opcua.runtime.subscription import Updates
 from headworks.connectors.opcua.runtime.variables import Variable
+from headworks.records.event_order import HISTORICAL
 from headworks.stage.signals.device_time import stamp
 from headworks.streams.log.record_batch import Record
 from support.opcua_reader import Reader
@@ -44,7 +45,7 @@ def records_of(batch_size: int) -> tuple[list[Record], list[str]]:
     for start in range(0, len(rows), batch_size):
         updates = Updates._make(map(list, zip(*rows[start : start + batch_size], strict=True)))
         records += source._records(ChangeColumns(updates, NOW_MS))
-        if len(records) % 100 == 0:
+        if (start + batch_size) % 100 == 0:
             warnings.append(source.current_warning())
     return records, warnings
 
@@ -68,7 +69,8 @@ def test_the_bad_variables_follow_the_readings_and_the_list() -> None:
 
 
 def test_a_record_is_the_json_of_its_fields() -> None:
-    for record, (variable, raw, circumstances, is_change) in zip(records_of(100)[0], generated_rows(), strict=True):
+    records = [record for record in records_of(100)[0] if HISTORICAL not in record.headers]
+    for record, (variable, raw, circumstances, is_change) in zip(records, generated_rows(), strict=True):
         value, (status, source_time, _), quality = stored_value(raw), circumstances, circumstances.quality
         fields = {"value": None, "text": value} if isinstance(value, str) else {"value": value, "text": None}
         fields |= {"quality": quality, "status": status, "source_time": source_time}

@@ -111,7 +111,7 @@ def test_a_wrong_clock_suppresses_no_alarm(
             json.loads(record.value)["state"] for batch in batches for record in rule.apply("plc", 0, batch).records
         ]
         assert states == ["firing", "resolved", "firing", "resolved", "firing"]
-    assert {headers_column(record) for record in reader.records} == {None}
+    assert [headers_column(record) for record in reader.records[-2:]] == ['{"hw-clock":"wrong"}', None]
 
 
 def test_the_offset_of_the_server_is_reported_until_its_clock_is_set(

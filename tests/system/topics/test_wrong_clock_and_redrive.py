@@ -3,6 +3,7 @@
 import json
 from datetime import UTC, datetime, timedelta
 
+import pyarrow.parquet as pq
 from asyncua import ua
 
 from support.cli import site
@@ -38,7 +39,7 @@ def test_a_slow_clock_raises_the_alarm_and_a_redrive_adds_no_rows() -> None:
         wait_for(lambda: "plc warns: the clock of 'trip' is 10 min behind" in status(), "the offset")
 
         wait_for(lambda: "1 record sent back" in here.hw("topic", "redrive", "plc").err, "the dead letter")
-        rows = here.hw("query", "select value from history.plc order by value", "--csv").good().out
+        rows = here.hw("query", "select value from history.plc where value >= 0 order by value", "--csv").good().out
         assert [float(cell) for cell in rows.split()[1:]] == [0, 1]
 
         write(0, timedelta())
@@ -79,3 +80,25 @@ def test_an_import_and_a_delayed_sample_raise_no_alarm_but_a_clock_that_was_set_
         send("set-back", 4, minutes=10)  # last, so any other alarm would be due before it
         assert wait_for(alarms, "the alarm", timeout_s=120) == ["set-back"]
         assert here.hw("topic", "tail", "levels", "--json").out.count("hw-imported") == 2
+
+
+ARCHIVED = """
+topics: {raw: {}, levels: {retention: 1h}}
+stages:
+  timed: {from: raw, to: levels, fields: {time: at, kw: kw}}
+  archive: {from: levels, to: "parquet:archive/?merge=daily&retention=730d"}
+"""
+
+
+def test_a_reading_beyond_the_retention_reaches_the_archive_with_its_own_time() -> None:
+    def archived() -> list[tuple[datetime, int]]:
+        tables = map(pq.read_table, (here.folder / "archive").rglob("[!._]*.parquet"))
+        return [(row["time"], row["kw"]) for table in tables for row in table.to_pylist()]
+
+    taken = datetime.now(UTC).replace(microsecond=0) - timedelta(days=40)
+    with site() as here:
+        here.up(ARCHIVED)
+        here.hw("topic", "produce", "raw", "-k", "meter", json.dumps({"at": taken.isoformat(), "kw": 500})).good()
+        query = "query", "select epoch(time)::bigint, kw from history.levels", "--csv"
+        wait_for(lambda: here.hw(*query).out.split()[-1:] == [f"{taken.timestamp():.0f},500"], "the reading")
+        wait_for(lambda: here.hw("restart", "archive").good() and archived() == [(taken, 500)], "its file")

@@ -1,7 +1,13 @@
-"""Measures the clocks of devices against the arrival of their records, for the warning of a stage.
+"""Measures the clocks of devices against the arrival of their records, for every protocol.
 
 An old timestamp alone does not show a slow clock, because the reading may have waited in a buffer. But a backlog gains
-on the arrival time, and a slow clock does not.
+on the arrival time, and a slow clock does not. Neither does a gateway that forwards each reading ten minutes late, so
+such timestamps are kept: their records get the header `WRONG_CLOCK`, and the stage warns. Only a sender's own current
+time justifies a correction, which precedes this check (`sender_clock.py`).
+
+A subscription begins with a current value, which has its arrival time. A change that is stamped just before that gets
+the same time, so that it still replaces the value. One that is over `OFFSET_MS_MAX` older keeps its time. The history
+would then hold the outdated value, so that is withdrawn by a historical reading with the status `OVERTAKEN`.
 
 Read next: `device_time.py`, which chooses the timestamps.
 """
@@ -17,7 +23,8 @@ from headworks.stage.notices import LASTS_S
 OFFSET_MS_MAX = 60_000
 CONFIRMED_AFTER_MS, JITTER_MS = 10_000, 5_000  # a clock is slow once it has kept its offset for so long
 FROZEN_RECORDS_MIN = 3  # a reconnection can repeat a message
-CLOCKS_MAX = 1000
+OVERTAKEN = "BadInvalidTimestamp"
+CLOCKS_MAX = 100_000
 
 
 @dataclass(slots=True)
@@ -40,12 +47,12 @@ class ClockOffsets:
         self._behind_ms_max = OFFSET_MS_MAX + 1000 * (delay_s or 0)
         self._clocks = dict[str, _WrongClock]()
 
-    def observe(self, name: str, device_ms: int, arrival_ms: int) -> None:
-        """Note a reading. A correct timestamp ends the warning about its clock."""
+    def observe(self, name: str, device_ms: int, arrival_ms: int) -> bool:
+        """Note a reading, and return whether its clock is wrong. A correct timestamp ends the warning about it."""
         behind_ms = arrival_ms - device_ms
         if self._is_tolerated(behind_ms):
             self._clocks.pop(name, None)
-            return
+            return False
         clock = self._clocks.pop(name, None)
         if clock is None or self._has_moved(clock, device_ms, behind_ms):
             clock = _WrongClock(device_ms, arrival_ms)
@@ -55,6 +62,11 @@ class ClockOffsets:
         self._clocks[name] = clock
         if len(self._clocks) > CLOCKS_MAX:
             del self._clocks[next(iter(self._clocks))]
+        return bool(clock.problem)
+
+    def is_running(self, name: str) -> bool:
+        """Whether the last timestamp of a wrong clock was a new one."""
+        return name in self._clocks and self._clocks[name].repeats == 1
 
     def is_news(self, device_ms: int, arrival_ms: int) -> bool:
         """Whether `observe` can have an effect for a reading with these times."""

@@ -1,5 +1,6 @@
 """Device time: a record is timestamped by its device only if that is plausible, and keeps its arrival time."""
 
+import time
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -7,14 +8,14 @@ from functools import lru_cache
 from typing import Any
 
 from headworks.connector_api.fields import ARRIVAL, TIMESTAMPTZ
-from headworks.foundation.durations import duration_text
+from headworks.foundation.durations import CLOCK_UNSET_BEFORE, duration_text
 from headworks.model.signals.device_values import UNSET_BEFORE_MS
 from headworks.records.typed_records import decode_fields
 from headworks.streams.log.record_batch import Record
 
 ARRIVAL_TYPES = {ARRIVAL: TIMESTAMPTZ}
 AHEAD_S_MAX = 300.0  # less than any error of a time zone
-AGE_S_MAX = 30 * 86400.0
+LIVE_AGE_S_MAX = 30 * 86400.0  # an older reading is history, even if its device has sent no newer one
 SKEW_MS_MAX = 5_000  # of a clock whose timestamps order its records
 
 
@@ -42,16 +43,18 @@ class KeyOrder:
         return self.newest_ms
 
 
-def stamp(fields: dict[str, Any], device_ms: int, arrival_ms: int, age_s_max: float = AGE_S_MAX) -> tuple[int, str]:
+def stamp(fields: dict[str, Any], device_ms: int, arrival_ms: int, age_s_max: float | None = None) -> tuple[int, str]:
     """Add `ARRIVAL` to the fields of a record. Returns the record's timestamp, which is the arrival time if the
     device's is implausible, and in that case also the reason.
+
+    Clocks without a battery also start in 1980 or 2000. Only an explicit `age_s_max` admits those years.
     """
     fields[ARRIVAL] = _as_datetime(arrival_ms)
     if device_ms - arrival_ms > AHEAD_S_MAX * 1000:
         return arrival_ms, f"more than {duration_text(AHEAD_S_MAX)} in the future"
-    if device_ms < UNSET_BEFORE_MS:
+    if device_ms < (UNSET_BEFORE_MS if age_s_max else CLOCK_UNSET_BEFORE * 1000):
         return arrival_ms, "from a clock that was never set"
-    if arrival_ms - device_ms > age_s_max * 1000:
+    if age_s_max and arrival_ms - device_ms > age_s_max * 1000:
         return arrival_ms, f"more than {duration_text(age_s_max)} old"
     return device_ms, ""
 
@@ -63,6 +66,12 @@ def arrival_ms_of(record: Record) -> int | None:
         with suppress(ValueError, OverflowError):
             return round(datetime.fromisoformat(str(text)).timestamp() * 1000)
     return None
+
+
+def is_past_reading(record: Record) -> bool:
+    """Whether a record was already too old on arrival to describe the present."""
+    arrival_ms = arrival_ms_of(record) or time.time() * 1000
+    return arrival_ms - record.timestamp_ms > LIVE_AGE_S_MAX * 1000
 
 
 @lru_cache(maxsize=8)

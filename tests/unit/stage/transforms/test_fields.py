@@ -105,7 +105,7 @@ def test_a_conversion_warning_expires(monkeypatch: pytest.MonkeyPatch) -> None:
         ("1792999999.04", NOW_MS - 960, ""),
         ("1792999999040000000", NOW_MS - 960, ""),
         ('"1970-01-01T01:00:07"', NOW_MS, "1970-01-01T00:00:07+00:00 is from a clock that was never set"),
-        ('"2000-01-01T00:00:00Z"', NOW_MS, "more than 30d old"),
+        ('"2000-01-01T00:00:00Z"', NOW_MS, "from a clock that was never set"),
         ('"2026-10-26T08:33:00Z"', NOW_MS, "more than 5m in the future"),
         ('"10:22"', NOW_MS, "'10:22' is not a time, so the arrival time is used"),
         ("null", NOW_MS, "a record has none"),

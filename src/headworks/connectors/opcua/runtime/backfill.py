@@ -15,7 +15,7 @@ from headworks.connectors.opcua.runtime.progress import Progress, epoch_ms
 from headworks.connectors.opcua.runtime.session import Reading
 from headworks.connectors.opcua.runtime.variables import Variable
 from headworks.stage.signals.clock_offsets import OFFSET_MS_MAX
-from headworks.stage.signals.device_time import stamp
+from headworks.stage.signals.device_time import SKEW_MS_MAX, stamp
 
 READINGS_MAX = 100_000  # in the pages of all variables
 PAGE_SIZE_MIN, PAGE_SIZE_MAX = 10, 1000
@@ -53,6 +53,11 @@ class Outage(NamedTuple):
     def has_clock_stepped(self) -> bool:
         """The history then has readings of two clocks."""
         return abs(self.ahead_ms - self.progress.ahead_ms) > OFFSET_MS_MAX
+
+
+def corrected_ms(server_ms: int, ahead_ms: int) -> int:
+    """The timestamp for a time on the server's clock, as for a live change."""
+    return server_ms - ahead_ms if abs(ahead_ms) > SKEW_MS_MAX else server_ms
 
 
 class VariableBackfill:
@@ -107,7 +112,8 @@ class VariableBackfill:
     def _following(self, stored: Stored, *, may_be_current: bool) -> list[Missed]:
         """A reading, and before it the gap that it ends."""
         time_ms, reading = stored
-        if stamp({}, time_ms, self._outage.end_ms)[1]:
+        local_ms = corrected_ms(time_ms, self._outage.ahead_ms)
+        if stamp({}, local_ms, self._outage.end_ms)[1]:
             raise HistoryRefused(WRONG_CLOCK)
         if self._known_ms < self._outage.started_ms <= time_ms:
             self._gap = self._gap or RESTARTED
@@ -116,15 +122,16 @@ class VariableBackfill:
             items.append(self._gap_start(is_last=False))
         self._known_ms = max(self._known_ms, time_ms)
         is_current = may_be_current and self._current is not None and reading[:3] == self._current[:3]
-        return [*items, Missed(time_ms, time_ms, self._variable, reading, is_current)]
+        return [*items, Missed(time_ms, local_ms, self._variable, reading, is_current)]
 
     def _gap_start(self, *, is_last: bool) -> Missed:
         """The last gap must precede the current value, which has its arrival time whatever the server's clock shows."""
         outage, status, place_ms = self._outage, self._gap, self._known_ms + 1
-        self._gap, time_ms = "", place_ms
+        self._gap, time_ms = "", corrected_ms(place_ms, outage.ahead_ms)
         if is_last:
             has_read = self._known_ms > outage.start_ms
-            earliest_ms = self._known_ms if has_read else max(outage.progress.collected_ms, self._stored_ms)
+            stored_ms = corrected_ms(self._stored_ms, outage.progress.ahead_ms)
+            earliest_ms = time_ms - 1 if has_read else max(outage.progress.collected_ms, stored_ms)
             if stamp({}, earliest_ms, outage.end_ms, age_s_max=float("inf"))[1]:
                 earliest_ms = outage.progress.collected_ms
             time_ms = min(earliest_ms + 1, outage.end_ms - 1)

@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 from asyncua.ua.object_ids import ObjectIds
 
-from headworks.connectors.opcua.runtime.backfill import Missed, Outage, VariableBackfill, in_order
+from headworks.connectors.opcua.runtime.backfill import Missed, Outage, VariableBackfill, corrected_ms, in_order
 from headworks.connectors.opcua.runtime.change_records import ChangeColumns, historical_record
 from headworks.connectors.opcua.runtime.history import History
 from headworks.connectors.opcua.runtime.progress import Progress, epoch_ms
@@ -170,7 +170,7 @@ class BackfillSource(OpcUaSource):
             return
         await self._until_first_values()
         if server_time := await session.server_time():
-            self._on_server_time(server_time)
+            self._on_server_time(server_time, is_first=True)
         await self._until_stored()
         is_filling = bool(self._progress.collected_ms)
         for round_number in count(1) if is_filling else ():
@@ -207,7 +207,7 @@ class BackfillSource(OpcUaSource):
             is_new = [self._current.pop(item.name, None) != (value, rest.status) for item, value, rest in readings]
             if any(is_new):
                 updates = Updates._make([list(compress(column, is_new)) for column in changes.updates])
-                super()._store(ChangeColumns(updates, changes.arrival_ms))
+                super()._store(ChangeColumns(updates, changes.arrival_ms, self._correction_ms))
         self._heard = _now_ms(), -self._server_offset_ms
         self._attempts = self._waiting_count = 0
         self._is_live, self._follows_restart = True, False
@@ -260,12 +260,10 @@ class BackfillSource(OpcUaSource):
         return list(firsts.values())
 
     async def _store_missed(self, chunk: Sequence[Missed], outage: Outage) -> None:
-        """Rules order the records by this machine's clock if the server's is off, as they do the live ones."""
         records, now_ms = list[Record](), _now_ms()
-        skew_ms = outage.ahead_ms if abs(outage.ahead_ms) > SKEW_MS_MAX else 0
         for place_ms, time_ms, variable, reading, is_current in chunk:
-            order_ms = max(outage.progress.collected_ms, min(place_ms - skew_ms, outage.end_ms + SKEW_MS_MAX))
-            variable.order.newest_ms = max(variable.order.newest_ms, order_ms)
+            order_ms = min(corrected_ms(place_ms, outage.ahead_ms), outage.end_ms + SKEW_MS_MAX)
+            variable.order.newest_ms = max(variable.order.newest_ms, outage.progress.collected_ms, order_ms)
             records.append(historical_record(variable, reading, self._headers, time_ms, now_ms, is_current=is_current))
             self._current.pop(variable.name, None)
             if is_current:

@@ -86,14 +86,15 @@ class Progress:
             times, key = _decode_times(record.value or b""), zlib.crc32(record.key or b"")
             if record.headers[-1][0] == HISTORICAL[0]:
                 if times.source_time:  # the history is read in order, but another variable may have the same time
-                    recent[key] = record.timestamp_ms
-                    collected_ms = max(collected_ms, record.timestamp_ms - progress.ahead_ms - 1)
+                    recent[key] = epoch_ms(times.source_time)
+                    collected_ms = max(collected_ms, recent[key] - progress.ahead_ms - 1)
                 continue
             if progress.ahead_ms != ahead_ms:
                 progress = replace(progress, ahead_ms=ahead_ms)
             collected_ms = epoch_ms(times.arrival_time)
             recent[key] = source_ms = epoch_ms(times.source_time) if times.source_time else collected_ms + ahead_ms
-            if source_ms == record.timestamp_ms and source_ms < collected_ms + ahead_ms - delay_ms:
+            is_change = record.timestamp_ms != collected_ms
+            if is_change and source_ms < collected_ms + ahead_ms - delay_ms:
                 lagging[key] = source_ms
         return progress._advanced(collected_ms, delay_ms, recent, lagging)
 

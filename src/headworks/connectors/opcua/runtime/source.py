@@ -31,9 +31,10 @@ from headworks.stage.live_source import Connection
 from headworks.stage.missed_input import Cause, PollSchedule
 from headworks.stage.route import Route
 from headworks.stage.signals.background_source import BackgroundSource
-from headworks.stage.signals.clock_offsets import OFFSET_MS_MAX, ClockOffsets
-from headworks.stage.signals.device_time import ARRIVAL_TYPES
+from headworks.stage.signals.clock_offsets import ClockOffsets
+from headworks.stage.signals.device_time import ARRIVAL_TYPES, SKEW_MS_MAX
 from headworks.stage.signals.named_values import publish_values
+from headworks.stage.signals.sender_clock import JITTER_MS_MAX, SenderClock
 from headworks.streams.log.record_batch import Record
 from headworks.unit.outbox import ReadingColumns
 
@@ -60,7 +61,8 @@ class OpcUaSource(BackgroundSource):
             on_time=None if self._sample_s else self._on_server_time,
             on_connection=self._on_connection,
         )
-        self._server_clock, self._server_offset_ms = ClockOffsets(0.0), 0
+        self._server_clock, self._server_offset_ms = SenderClock(), 0
+        self._server_warning = ClockOffsets(0.0)
         self._delay_s = self._subscription.delay_s
         self._source_clocks = ClockOffsets(self._delay_s)  # a gateway passes on the times of its devices
         self._headers = types_header(_TYPES | ARRIVAL_TYPES | column_types([item.columns for item in variables]))
@@ -100,7 +102,7 @@ class OpcUaSource(BackgroundSource):
         self.connection = connection._replace(recovery="values") if is_sampled_late else connection
 
     def _on_updates(self, updates: Updates, age_s: float) -> None:
-        changes = ChangeColumns(updates, time.time_ns() // 1_000_000 - int(age_s * 1000))
+        changes = ChangeColumns(updates, time.time_ns() // 1_000_000 - int(age_s * 1000), self._correction_ms)
         if not self._sample_s:
             self._store(changes)
         names, at = self._value_names(updates.variables), changes.arrival_ms / 1000
@@ -123,14 +125,23 @@ class OpcUaSource(BackgroundSource):
             return [variable.value_name for variable in variables]
         return names
 
-    def _on_server_time(self, server_time: datetime) -> None:
-        """Once the server's clock has been set, earlier changes say nothing about it, and the next may be far off."""
+    @property
+    def _correction_ms(self) -> int:
+        """Added to source times. Many servers update their current time only once a second, or less often."""
+        return self._server_offset_ms if abs(self._server_offset_ms) > SKEW_MS_MAX else 0
+
+    def _on_server_time(self, server_time: datetime, *, is_first: bool = False) -> None:
+        """A correction changes only with the clock, so that jitter cannot reorder changes."""
         server_ms, now_ms = round(server_time.timestamp() * 1000), time.time_ns() // 1_000_000
-        if abs(now_ms - server_ms) <= OFFSET_MS_MAX < abs(self._server_offset_ms):
+        self._server_clock.observe(server_ms, now_ms, is_birth=is_first)
+        self._server_warning.observe(self.address.shown, server_ms, now_ms)
+        offset_ms = self._server_clock.translate(0)
+        if abs(offset_ms - self._server_offset_ms) > JITTER_MS_MAX:  # earlier changes say nothing about the new clock
             self._source_clocks.clear()
             self._clock_problems.clear()
-        self._server_offset_ms = now_ms - server_ms
-        self._server_clock.observe(self.address.shown, server_ms, now_ms)
+        elif self._correction_ms:
+            return
+        self._server_offset_ms = offset_ms
 
     def _count_missed(self, updates: Updates) -> None:
         """A first value that is newer than the previous run shows that the variable has changed in between."""
@@ -141,25 +152,27 @@ class OpcUaSource(BackgroundSource):
                     self.missed.restarted(1, self._started_at - self.previous_run_at - self.interval_s)
 
     def _records(self, changes: ChangeColumns) -> Sequence[Record]:
-        self._check_clocks(changes)
-        return changes.frame(self._headers, self._delay_s)
+        return changes.frame(self._headers, self._delay_s, self._check_clocks(changes))
 
-    def _check_clocks(self, changes: ChangeColumns) -> None:
-        """While all clocks are right, no variable needs to be looked at."""
+    def _check_clocks(self, changes: ChangeColumns) -> list[int]:
+        """The indexes of the changes that keep a wrong clock's time. While all are right, no variable is looked at."""
         clocks, arrival_ms = self._source_clocks, changes.arrival_ms
         has_news = self._clock_problems or any(
             scan.clock_problem or (scan.device_ms is not None and clocks.is_news(scan.device_ms, arrival_ms))
             for scan in changes.distinct_scans
         )
         if not has_news:
-            return
-        for variable, scan in zip(changes.variables, changes.scans, strict=True):
-            if scan.device_ms is not None:
-                clocks.observe(variable.name, scan.device_ms, arrival_ms)
+            return []
+        doubtful = list[int]()
+        for index, (variable, scan) in enumerate(zip(changes.variables, changes.scans, strict=True)):
+            is_wrong = scan.device_ms is not None and clocks.observe(variable.name, scan.device_ms, arrival_ms)
+            if is_wrong and not scan.clock_problem:
+                doubtful.append(index)
             if scan.clock_problem:
                 self._clock_problems[variable.name] = scan.clock_problem
             else:
                 self._clock_problems.pop(variable.name, None)
+        return doubtful
 
     @property
     def advice(self) -> str:
@@ -214,7 +227,7 @@ class OpcUaSource(BackgroundSource):
             warnings.append(
                 f"the source timestamp of {name} is {reason}, so the arrival time is used; set the server's clock"
             )
-        if offset := str(self._server_clock) or str(self._source_clocks):
+        if offset := str(self._server_warning) or str(self._source_clocks):
             warnings.append(offset)
         return "; ".join(warnings)
 

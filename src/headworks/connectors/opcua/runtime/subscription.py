@@ -193,6 +193,8 @@ class OpcUaSubscription:
 
     async def _watch(self, subscribed: asyncio.Event) -> None:
         while True:
+            if self._on_time is not None and (now := await self._session.server_time()):
+                self._on_time(now)  # before the first change needs it
             if "subtree" in self._address.options and time.monotonic() >= self._browse_at:
                 await self._browse()
             if missing := [variable for variable in self.variables if not variable.is_monitored]:
@@ -200,8 +202,6 @@ class OpcUaSubscription:
             self._note_revisions()
             self.problem, self._failures = "", 0
             subscribed.set()
-            if self._on_time is not None and (now := await self._session.server_time()):
-                self._on_time(now)
             self._publishing.check_keep_alives()
             await asyncio.sleep(self._check_s)
             await self._drop_stale()

@@ -34,6 +34,7 @@ class Variable:
     is_compared: bool = False  # with the end of the previous run
     order: KeyOrder = field(default_factory=KeyOrder)
     arrived_ms: int = 0  # of its last reading without a source time of its own
+    withdrawn_ms: int = 0  # of the last such reading that a much older change has overtaken
     stale_checks: int = 0
     verified_in: int = -1  # the last check in which it was read, or before which it had changed
     position: int = -1  # in the subscription's list, if it is there

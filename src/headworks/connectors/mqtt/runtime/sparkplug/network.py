@@ -12,7 +12,6 @@ from typing import Literal
 
 from headworks.connectors.mqtt.declaration import SPARKPLUG_ROOT
 from headworks.connectors.mqtt.runtime.sparkplug.messages import Malformed
-from headworks.connectors.mqtt.runtime.sparkplug.node_clock import NodeClock
 from headworks.connectors.mqtt.runtime.sparkplug.payloads import (
     Leaf,
     Metric,
@@ -33,9 +32,10 @@ from headworks.connectors.mqtt.runtime.sparkplug.signals import (
 from headworks.foundation.sizes import first_few
 from headworks.model.signals.device_readings import DeviceFault
 from headworks.model.signals.device_values import example
-from headworks.records.event_order import RETAINED
+from headworks.records.event_order import RETAINED, WRONG_CLOCK
 from headworks.stage.live_source import MALFORMED, malformed
-from headworks.stage.signals.clock_offsets import ClockOffsets
+from headworks.stage.signals.clock_offsets import OFFSET_MS_MAX, ClockOffsets
+from headworks.stage.signals.sender_clock import SenderClock
 from headworks.streams.log.record_batch import Record
 
 SIGNALS_MAX, DEVICES_MAX = 100_000, 10_000  # of one stage; nodes count as devices
@@ -73,7 +73,7 @@ class Node:
     sequence: int | None = None
     has_gap: bool = False
     heard_ms: int = 0  # its last message
-    clock: NodeClock = field(default_factory=NodeClock)
+    clock: SenderClock = field(default_factory=SenderClock)
     presumed_dead_ms: int = 0  # the arrival of a will of an unknown session, if no message has followed
     suspended: list[tuple[Signal, Value, str]] = field(default_factory=list)  # the values and statuses before it
 
@@ -211,6 +211,8 @@ class Network:
             records = _revived(node, now_ms) + self._follow_sequence(node, payload.sequence, now_ms)
         shows_clock = kind == "NBIRTH" or not payload.has_history
         node.clock.observe(payload.time_ms if shows_clock else None, now_ms, is_birth=kind == "NBIRTH")
+        if shows_clock and payload.time_ms:
+            self.clocks.observe(node.path, payload.time_ms, now_ms)
         if step_s := round(node.clock.backdated_ms / 1000):
             self.incidents[node.path] = (
                 f"the clock of {example(node.path)} seems to have been set back by {step_s} s, so its latest changes "
@@ -354,6 +356,7 @@ class Network:
         value = value_of(leaf.raw, signal.data_type)
         status = status_of(leaf, value)
         time_ms = node.clock.sent_ms
+        has_wrong_clock = False
         if leaf.is_historical:
             time_ms = signal.historical_time(leaf.time_ms, node.clock, now_ms)
             if status == GOOD and time_ms < node.clock.measured_ms:
@@ -364,8 +367,9 @@ class Network:
                 return [*ended, signal.historical(value, status, time_ms, now_ms, leaf.time_ms or 0)]
         elif not is_birth:
             time_ms = signal.time_of_change(leaf.time_ms, node.clock)
-            if leaf.time_ms:
-                self.clocks.observe(node.path, leaf.time_ms, now_ms)
+            if self.clocks.is_news(time_ms, node.clock.sent_ms):
+                has_wrong_clock = self.clocks.observe(f"{signal.device}:{signal.name}", time_ms, node.clock.sent_ms)
+                signal.has_own_clock |= has_wrong_clock
         device.failed.pop(signal.name, None)
         if status.startswith("Bad") and status != NULL:
             device.failed[signal.name] = status
@@ -373,7 +377,10 @@ class Network:
             status = SEQUENCE_GAP
         if leaf.is_historical:
             return [signal.historical(value, status, time_ms, now_ms, leaf.time_ms or 0)]
-        return [signal.changed(value, status, time_ms, now_ms, leaf.time_ms)]
+        if signal.time_ms - time_ms > OFFSET_MS_MAX and time_ms < node.clock.sent_ms:
+            return signal.overtaken(value, status, time_ms, now_ms, leaf.time_ms)
+        record = signal.changed(value, status, time_ms, now_ms, leaf.time_ms)
+        return [record._replace(headers=(*record.headers, WRONG_CLOCK)) if has_wrong_clock else record]
 
 
 def _presumed_dead(node: Node, now_ms: int) -> list[Record]:

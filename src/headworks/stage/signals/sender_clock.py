@@ -1,7 +1,9 @@
-"""Translates the times of a node to this machine's clock. Pure.
+"""Translates the times of a sender that reports its own current time to this machine's clock. Pure.
+
+A Sparkplug node does so in each message, and an OPC UA server on request. The time of a sample is no such evidence.
 
 Births, deaths and outages happen on this machine's clock, so changes must be on it too: with a clock that is 20 seconds
-slow, a change would precede the birth that it replaces. A message shows the offset of its node's clock plus its own
+slow, a change would precede the birth that it replaces. A message shows the offset of its sender's clock plus its own
 delay. So the fastest message is the best measure, and those that were held up keep their intervals.
 
 A historical value does not say whether the clock was set before or after it, so it needs an unchanged offset.
@@ -17,7 +19,7 @@ REPEATED_MS_MAX = 3_600_000  # for which a clock that was set back makes its tim
 
 
 @dataclass(slots=True)
-class NodeClock:
+class SenderClock:
     """Describes the latest message. `sent_ms` is on this machine's clock, and never after its arrival."""
 
     sent_ms: int = 0
@@ -32,7 +34,7 @@ class NodeClock:
     def observe(self, payload_ms: int | None, arrival_ms: int, *, is_birth: bool = False) -> None:
         """Note a message. If its timestamp has not advanced, it counts as sent at its arrival.
 
-        A birth stamped 11:59:40 arrives at 12:00:00, so the node is 20 s slow. A message stamped 11:59:50 that arrives
+        A birth stamped 11:59:40 arrives at 12:00:00, so the clock is 20 s slow. A message stamped 11:59:50 that arrives
         at 12:00:40 was held up, and was sent at 12:00:10. If it arrives at 12:05:00, the clock has been set back.
         So it has if one stamped 12:00:10 then arrives at 12:01:00: a backlog catches up, but a clock stays behind.
         """
@@ -59,9 +61,9 @@ class NodeClock:
         self._payload_ms, self._behind_ms = payload_ms, expected_ms if is_delayed else behind_ms
         self.sent_ms = self.translate(payload_ms)
 
-    def translate(self, node_ms: int) -> int:
+    def translate(self, sender_ms: int) -> int:
         """The same instant on this machine's clock."""
-        return node_ms + round(self._behind_ms)
+        return sender_ms + round(self._behind_ms)
 
     def _note_step(self, back_ms: float, arrival_ms: int) -> None:
         drift_ms = (arrival_ms - self.translate(self._payload_ms)) * DRIFT_MAX
