@@ -21,7 +21,7 @@ from typing import IO, Any
 from headworks.client import Client
 from headworks.client.responses import Topics
 from headworks.connector_api.fields import TIMESTAMPTZ, FieldRule, parse_rule
-from headworks.errors import Refused
+from headworks.errors import Denied, NotFound, Refused
 from headworks.foundation.control_characters import escape_controls
 from headworks.foundation.sizes import pluralize
 from headworks.model.records.field_types import TEXT
@@ -314,7 +314,7 @@ def import_csv(
                 escape_controls(f"cannot import {source.name}: {error.message}"), hint=escape_controls(hint)
             ) from None
         _report_notes(table, invalid, report)
-        if table.has_times and rows.find_in(cluster, name):
+        if table.has_times and _finds_earlier_import(rows, cluster, name, report):
             known = total - sum(1 for _ in rows.unknown(completed(row) for _, row in table))
             if known:
                 report(f"skipped {pluralize(known, 'row')} that an earlier import has written")
@@ -328,6 +328,14 @@ def import_csv(
             if written < total:
                 report(f"the import is incomplete: {written:,} of {total:,} records were acknowledged", "yellow")
     report(f"{pluralize(total, 'record')} written to {name}")
+
+
+def _finds_earlier_import(rows: FileRows, cluster: KafkaClient, topic: str, report: Reporter) -> bool:
+    try:
+        return rows.find_in(cluster, topic)
+    except Denied, NotFound:  # an edge node may not read a shared topic
+        report(f"cannot read {topic}, so rows that an earlier import has written are added again", "yellow")
+        return False
 
 
 def _report_notes(table: CsvTable, invalid: int, report: Reporter) -> None:
