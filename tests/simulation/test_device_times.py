@@ -219,12 +219,13 @@ def simulate(plant: Plant, chance: Random) -> None:
     """The device reports regularly. Some samples wait in its buffer, and its clock is set now and then."""
     interval_s, offset_s = chance.choice([2, 15, 600]), 0.0
     unsettled = 0  # the reports for which a step back cannot be told from a delay
+    ends_late = False  # then a step back seems to continue a series with varying delays
     buffered, live = list[Sample](), list[Sample]()
     for number in range(80):
         plant.now_s += interval_s
         if not unsettled and chance.random() < 0.06:
             offset_s = chance.choice([0, -90, -3600, -400 * DAY_S, 946_684_800 - plant.now_s, 7200])
-            unsettled, buffered = 2 + math.ceil(10 / interval_s), []
+            unsettled, buffered = max(5 * ends_late, 2 + math.ceil(10 / interval_s)), []
         sample = Sample(number, plant.now_s, plant.now_s + offset_s)
         if not (unsettled or offset_s) and chance.random() < 0.25:
             buffered.append(sample)
@@ -242,6 +243,7 @@ def simulate(plant: Plant, chance: Random) -> None:
         for item, record in zip(batch, records, strict=True):
             check_time(item, record, plant.now_s, is_settled=not unsettled)
         live.append(sample)
+        ends_late = len(batch) > 1
         assert len(plant.steps) - steps + plant.skipped - skipped == len(batch)
         if unsettled:
             unsettled -= 1
