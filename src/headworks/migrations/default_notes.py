@@ -1,4 +1,4 @@
-"""The units and topics that the safer defaults of this release affect. Part of `notes.py`."""
+"""The units and topics that the safer defaults and corrected results of this release affect. Part of `notes.py`."""
 
 import re
 from collections.abc import Callable, Iterator
@@ -16,8 +16,10 @@ from headworks.foundation.postgresql_tls import has_tls_mode, servers_of
 from headworks.model.cluster.placement import may_move
 from headworks.model.scheduling.triggers import Data
 from headworks.model.specs import DEFAULT_RETENTION_S, PlatformSpec, TopicSpec, UnitSpec
+from headworks.model.stage.specs import StateSpec
 from headworks.notifications.destinations import admit_destination
 
+_EARLIER_RECORD = re.compile(r"\b(previous|last_output)\s*\.", re.IGNORECASE)
 _LISTENING_COMMAND = re.compile(r"\b(hw|headworks)\b.* (metrics\b.*--listen|schema-registry)")
 
 
@@ -66,6 +68,19 @@ def _has_target_outside_home(unit: UnitSpec) -> bool:
     return any(local_path(target) and not re.search(r"\$\{(data_dir|home)\}", target) for target in targets)
 
 
+def _computes_with_readings(unit: UnitSpec) -> bool:
+    if (stage := unit.stage) is None:
+        return False
+    has_state = "counter_delta" in stage.sql.lower() or _EARLIER_RECORD.search(stage.sql)
+    return bool(stage.window_s or stage.program or stage.plugin or stage.rule or has_state)
+
+
+def _processes_late_records(unit: UnitSpec) -> bool:
+    if unit.stage is None or not _EARLIER_RECORD.search(unit.stage.sql):
+        return False
+    return (unit.stage.state or StateSpec()).late == "process"
+
+
 _UNITS: dict[str, Callable[[UnitSpec], object]] = {
     "PostgreSQL must present a trusted certificate. Add `sslrootcert=FILE` or `sslmode=prefer` before you update.": (
         _has_unverified_database
@@ -93,6 +108,21 @@ _UNITS: dict[str, Callable[[UnitSpec], object]] = {
         )
     ),
     "backups include its local targets, and grow accordingly. To omit one, exclude its path.": _has_target_outside_home,
+    "invalid readings no longer count in its results or raise its alarms. `hw stage recompute` corrects results.": (
+        _computes_with_readings
+    ),
+    "a late record is skipped once the file is applied. To process it, set `state: {late: process}`.": (
+        _processes_late_records
+    ),
+    "a time over 30 days old is kept. To use the arrival time instead, add `age=30d`.": (
+        lambda unit: unit.stage and ("time" in dict(unit.stage.fields) or unit.stage.payload_format == "influx")
+    ),
+    "timestamps are corrected if the server's clock is over 5 seconds off.": (
+        lambda unit: unit.stage and unit.stage.source.startswith("opc.tcp:") and "sample=" not in unit.stage.source
+    ),
+    "imported rows get the time of their time column. Files beyond the topic's retention need `hw topic load`.": (
+        lambda unit: re.search(r"\btopic produce\b[^;&|]* --csv\b", " ".join(unit.command))
+    ),
     "if the unit uses `shared` paths or `${data_dir}`, its next deployment needs `per_node_files: true`.": (
         lambda unit: not unit.stage and unit.node and (unit.node.every or may_move(unit.node))
     ),

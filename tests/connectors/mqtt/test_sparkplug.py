@@ -18,7 +18,7 @@ from headworks.connectors.mqtt.runtime.sparkplug import network as network_modul
 from headworks.connectors.mqtt.runtime.sparkplug import source
 from headworks.connectors.mqtt.runtime.sparkplug.network import Network
 from headworks.errors import Unavailable
-from headworks.records.event_order import HISTORICAL, RETAINED, STILL_CURRENT
+from headworks.records.event_order import HISTORICAL, RETAINED, STILL_CURRENT, WRONG_CLOCK, order_ms
 from headworks.stage.live_source import MALFORMED
 from headworks.streams.log.record_batch import Record
 from support.mosquitto import mosquitto
@@ -172,11 +172,40 @@ def flow(at_s: float, **parts: Any) -> bytes:
 @pytest.mark.parametrize("ahead_s", [0, -20, -3600, -1_700_000_000, 240, 3600])
 @pytest.mark.parametrize("wrong", ["both", "metric", "message", "frozen metric", "frozen both"])
 def test_no_clock_moves_a_change_or_a_death(ahead_s: int, wrong: str) -> None:
+    """Only a slow clock of the metric alone cannot be told from a gateway that forwards samples late."""
     network = Network()
+    keeps_own_time = wrong == "metric" and ahead_s in (-20, -3600)
     for kind, at_s in (("NBIRTH", 0), ("NDATA", 4), ("NDATA", 16), ("NDATA", 50), ("NDEATH", 52), ("NBIRTH", 62)):
         wrong_s = ahead_s if "frozen" in wrong else at_s + ahead_s
         entry, sent_s = flow(at_s if wrong == "message" else wrong_s), at_s if "metric" in wrong else wrong_s
-        assert stored_s(network, kind, entry, sent_s=sent_s, arrival_s=at_s) == [at_s]
+        times_s = stored_s(network, kind, entry, sent_s=sent_s, arrival_s=at_s)
+        if keeps_own_time and kind == "NDATA":
+            assert times_s[-1] == (max(0, wrong_s) if ahead_s == -20 else wrong_s)
+        else:
+            assert times_s == [at_s]
+
+
+def test_an_early_sample_does_not_shift_later_ones() -> None:
+    network = Network()
+    stored_s(network, "NBIRTH", flow(-9), sent_s=0, arrival_s=0)
+    for taken_s in range(-7, 20, 2):
+        times_s = stored_s(network, "NDATA", flow(taken_s), sent_s=taken_s + 8, arrival_s=taken_s + 8)
+        assert times_s == [max(0, taken_s)]
+    assert not str(network.clocks)
+
+
+def test_samples_that_are_forwarded_late_keep_their_times_and_are_marked() -> None:
+    network, records = Network(), list[Record]()
+    stored_s(network, "NBIRTH", flow(-660), sent_s=0, arrival_s=0)
+    for at_s in (60, 120, 660, 720):
+        records += received(network, "NDATA", flow(at_s - 600), sent_s=at_s, arrival_s=at_s)
+    withdrawal, *samples = records
+    assert (withdrawal.timestamp_ms, shown([withdrawal])) == (NOW_MS, {"n:flow": "BadInvalidTimestamp"})
+    assert HISTORICAL in withdrawal.headers
+    assert [(record.timestamp_ms - NOW_MS) / 1000 for record in samples] == [-540, -480, 60, 120]
+    assert [(order_ms(record) - NOW_MS) / 1000 for record in samples] == [0, 0, 60, 120]
+    assert all(WRONG_CLOCK in record.headers for record in samples)
+    assert str(network.clocks) == "the clock of 'g/n:flow' is 10 min behind"
 
 
 @pytest.mark.parametrize("ahead_s", [0, -3600, 240])

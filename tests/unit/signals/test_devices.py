@@ -152,10 +152,8 @@ def test_a_feed_takes_the_last_reading_of_each_kind_from_a_batch() -> None:
         values = [b'{"a":1}', b'{"a":"x"}', b'{"b":2.5}', *chance.sample(odd_values, chance.randrange(3))]
         names = [b"a", b"b", b"c", *chance.sample([None, b"\xff", b"k" * 1001], chance.randrange(2))]
         records = [
-            Record(
-                chance.choice(names), chance.choice(values), (RETAINED,) * (chance.random() < 0.2), chance.randrange(9)
-            )
-            for _ in range(chance.randrange(7))
+            Record(chance.choice(names), chance.choice(values), (RETAINED,) * (chance.random() < 0.2), time_ms)
+            for time_ms in range(chance.randrange(7))
         ]
         batched, singly = (DeviceFeed("readings", "mqtt", {}, lambda: 1.0) for _ in range(2))
         batched.add(records)

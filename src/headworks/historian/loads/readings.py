@@ -23,7 +23,6 @@ from headworks.historian.loads.cells import LINE, START, CsvCells, ParquetCells,
 from headworks.historian.loads.clock_changes import COMPARED_ROWS_MAX, RowTimes, TimedRows
 from headworks.historian.loads.shapes import ExportOptions, ExportShape, Frame, with_known_layout
 from headworks.historian.loads.text_signals import TextSignals
-from headworks.historian.loads.time_columns import ENDING
 from headworks.historian.loads.values import FieldReader
 from headworks.history.changes.reconciling import Contradiction
 from headworks.history.changes.workspace import SQL_TIME
@@ -35,6 +34,7 @@ from headworks.model.records.field_types import TEXT
 from headworks.model.signals.device_values import example
 from headworks.model.signals.validity import BAD_PATTERN, QUALITY, RATED_HEADER, is_quality_code
 from headworks.tabular.columns import BadCell, resolve_types
+from headworks.tabular.time_columns import ENDING
 from headworks.tabular.times import TimeReader, quoted_path, with_zone_names
 
 _APART = "\0"  # the prefix of the cells that a field has for its text signals

@@ -19,13 +19,13 @@ from headworks.errors import Refused
 from headworks.historian.loads.cells import LINE, VALUE, stripped
 from headworks.historian.loads.names import NewName
 from headworks.historian.loads.quality import QualityColumn, UndeclaredQualities, means_good
-from headworks.historian.loads.time_columns import PANDAS_INDEX, find_time_columns
 from headworks.history.changes.columns import COLUMNS_MAX
 from headworks.model.signals.device_values import example
 from headworks.model.signals.validity import QUALITY
 from headworks.tabular.columns import BLANKS, possible_numbers
 from headworks.tabular.dates import DATE_AND_TIME
 from headworks.tabular.layout import CsvOptions
+from headworks.tabular.time_columns import PANDAS_INDEX, find_time_columns
 from headworks.tabular.time_parts import Sample, TimeParts
 from headworks.tabular.times import time_columns_of
 

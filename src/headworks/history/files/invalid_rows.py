@@ -24,7 +24,7 @@ from headworks.model.signals.validity import (
     invalid_fields,
     quality_named,
 )
-from headworks.records.event_order import RETAINED
+from headworks.records.event_order import RETAINED, WRONG_CLOCK
 
 
 def trace_columns(schema: pa.Schema, fields: Collection[str]) -> set[str]:
@@ -54,8 +54,9 @@ def is_void(rows: pa.Table, null_marking_keys: pa.Array) -> pa.Array:
 
 
 def is_uncertain(rows: pa.Table, fields: Collection[str]) -> pa.Array:
-    """Whether one of these fields, in lower case, has an uncertain value."""
-    return pc.or_(_applies_to_values(rows, "uncertain"), _lists_any(rows, UNCERTAIN_HEADER, fields))
+    """Whether one of these fields, in lower case, has an uncertain value, or the row an uncertain time."""
+    has_uncertain_value = pc.or_(_applies_to_values(rows, "uncertain"), _lists_any(rows, UNCERTAIN_HEADER, fields))
+    return pc.or_(has_uncertain_value, has_header(rows, WRONG_CLOCK[0]))
 
 
 def _applies_to_values(rows: pa.Table, quality: Quality) -> pa.Array:

@@ -43,7 +43,7 @@ from headworks.model.scheduling.predicate import parse
 from headworks.model.signals.current_values import RuleStart
 from headworks.model.signals.device_readings import RECORDS_MAX
 from headworks.model.stage.record_counts import Outcome, RecordCounts
-from headworks.records.event_order import HISTORICAL, RETAINED, is_late, order_ms, queued_ms
+from headworks.records.event_order import HISTORICAL, RETAINED, is_imported, is_late, order_ms, queued_ms
 from headworks.records.frames import Frame
 from headworks.records.record_fields import RecordFields
 from headworks.records.truncation import is_marker
@@ -95,8 +95,8 @@ from headworks.stage.alarms.violations import (
     restart,
 )
 from headworks.stage.notices import Notices
-from headworks.stage.signals.device_time import AHEAD_S_MAX, arrival_ms_of
-from headworks.stage.transforms.late_keys import ClocksSetBack, LateKeys
+from headworks.stage.signals.device_time import AHEAD_S_MAX, arrival_ms_of, is_past_reading
+from headworks.stage.signals.late_records import ClocksSetBack, LateKeys
 from headworks.stage.transforms.transform import Result
 from headworks.streams.log.record_batch import Record
 
@@ -444,6 +444,8 @@ class AlertRule:
         elif verdict.violates:
             _, causes = self._measurements.decide(record, verdict, ())
         if HISTORICAL in record.headers and is_late(order_ms(record), self._times.newest_ms(key)):
+            return "late"
+        if (HISTORICAL in record.headers or is_imported(record)) and is_past_reading(record):
             return "late"
         has_verdict = verdict.violates is not None or verdict.recovers is not None
         if has_verdict and subject is not None and subject.late and self._confirms_late(key, subject.late, record):

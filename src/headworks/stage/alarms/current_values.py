@@ -18,7 +18,7 @@ import msgspec
 from headworks.foundation.sizes import first_few
 from headworks.model.signals.current_values import PATH, KnownDevice, RuleStart
 from headworks.records.doubtful_readings import headers_of_poll
-from headworks.records.event_order import RETAINED
+from headworks.records.event_order import RETAINED, is_late, order_ms
 from headworks.records.frames import Frame
 from headworks.records.truncation import marker_indexes
 from headworks.signals.readings import quality_of
@@ -107,6 +107,12 @@ def current_values(start: RuleStart, tail: TopicTail, client: KafkaClient, topic
     newest = tail.read(client, topic, is_recent=start.origin != "topic")
     for identity, item in known.items():
         if not item.is_retained and identity in newest and RETAINED in newest[identity].headers:
+            del newest[identity]
+    # The end of the topic may have a delayed record, but not the newer one that came before it.
+    table_ms = {key: item.time_ms for (key, _), item in known.items() if not (item.is_retained or item.is_ordered)}
+    for identity, record in list(newest.items()):
+        is_in_table = record.value is not None and (start.origin == "devices" or identity in known)
+        if is_in_table and is_late(order_ms(record), table_ms.get(identity[0], 0)):
             del newest[identity]
     older = [
         Record(key or None, item.value, (RETAINED,) * item.is_retained + headers_of_poll(item.value), item.time_ms)

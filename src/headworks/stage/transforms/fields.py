@@ -1,14 +1,14 @@
 """Applies `fields` and `format`: turns payloads into typed records, before the stage's own transform.
 
 A batch is processed column by column, and JSON members that no rule reads are never built. Each result depends only
-on its own record.
+on its own record, and on what earlier ones have shown about its device's clock.
 
 Read next: `connector_api/fields.py` for the syntax, `payloads.py`, `field_values.py`.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from datetime import timedelta, tzinfo
+from datetime import datetime, timedelta, tzinfo
 from decimal import Decimal
 from functools import lru_cache, partial
 from itertools import repeat
@@ -28,7 +28,7 @@ from headworks.model.signals.device_readings import KEY_BYTES_MAX
 from headworks.model.signals.validity import INVALID_HEADER, QUALITY
 from headworks.model.stage.specs import FORMAT_FIELD
 from headworks.records.doubtful_readings import PARTIAL, rated_at_most, ratings_of, with_doubt_of
-from headworks.records.event_order import instant_ms
+from headworks.records.event_order import DEVICE_TIME_HEADER, HISTORICAL, WRONG_CLOCK, instant_ms
 from headworks.records.typed_records import (
     CACHED_HEADERS_MAX,
     DEPTH_MAX,
@@ -42,7 +42,7 @@ from headworks.stage import memory
 from headworks.stage.databases.column_values import EPOCH
 from headworks.stage.notices import Notices
 from headworks.stage.signals.clock_offsets import ClockOffsets
-from headworks.stage.signals.device_time import AGE_S_MAX, ARRIVAL_TYPES, stamp
+from headworks.stage.signals.device_time import ARRIVAL_TYPES, LIVE_AGE_S_MAX, stamp
 from headworks.stage.transforms.field_values import USES_ARRIVAL, Converter, Report
 from headworks.stage.transforms.payloads import Document, documents
 from headworks.stage.transforms.transform import Result, Transform, lookups_of
@@ -60,7 +60,7 @@ class Interpreter:
     `unseen` has the fields that no record has had so far. `missing` is the same, but empty before the first record.
     """
 
-    def __init__(self, fields: Mapping[str, str], zone: tzinfo, report: Report, age_s_max: float = AGE_S_MAX) -> None:
+    def __init__(self, fields: Mapping[str, str], zone: tzinfo, report: Report, age_s_max: float | None = None) -> None:
         self._format, self._report = fields.get(FORMAT_FIELD, "json"), report
         self.rules = [parse_rule(name, text) for name, text in fields.items() if name != FORMAT_FIELD]
         self._needs_time, self.missing = "time" in fields, set[str]()
@@ -118,7 +118,7 @@ class Interpreter:
         if "key" in columns:
             keys = tuple(old if new is None else new.encode() for old, new in zip(keys, columns["key"], strict=True))
         if "time" in columns:
-            times_ms, columns[ARRIVAL] = self._times(columns["time"], raw["time"], inputs, keys, empty)
+            times_ms, columns[ARRIVAL], headers = self._times(columns["time"], raw["time"], inputs, keys, empty)
         rows = map(self._row, *(columns[name] for name in self._names)) if self._names else [self._row()] * len(inputs)
         new_values: Iterator[bytes] | tuple[bytes, ...]
         new_headers: Iterator[Headers] | tuple[Headers, ...]
@@ -220,31 +220,43 @@ class Interpreter:
         inputs: Sequence[Record],
         keys: Sequence[bytes | None],
         empty: set[int],
-    ) -> tuple[tuple[int, ...], list[Any]]:
-        """The timestamps and the arrival times."""
-        times_ms, arrivals, fields = [], [], dict[str, Any]()
+    ) -> tuple[tuple[int, ...], list[Any], tuple[Headers, ...]]:
+        """The timestamps, the arrival times and the headers."""
+        times_ms, arrivals, headers, fields = [], [], [], dict[str, Any]()
         for index, (moment, record) in enumerate(zip(moments, inputs, strict=True)):
             device_ms = record.timestamp_ms if moment is None else (moment - EPOCH) // _MS
             time_ms, reason = stamp(fields, device_ms, record.timestamp_ms, self._age_s_max)
+            marks: Headers = ()
+            if index not in empty and record.value is not None:
+                if moment is not None and (reason or self.clocks.is_news(device_ms, record.timestamp_ms)):
+                    time_ms, marks = self._checked_time(keys[index], moment, record.timestamp_ms, reason)
+                elif self._needs_time and (raw[index] is None or raw[index] is UNSET):
+                    self._report("time", "field `time`: a record has none", USES_ARRIVAL)
             times_ms.append(time_ms)
             arrivals.append(fields[ARRIVAL])
-            if index in empty or record.value is None:
-                continue
-            if moment is not None:
-                self._observe_clock(keys[index], device_ms, record.timestamp_ms)
-            if reason and moment is not None:
-                shown = moment.isoformat(timespec="seconds")
-                self._report("clock", f"field `time`: {shown} is {reason}", USES_ARRIVAL)
-            elif self._needs_time and (raw[index] is None or raw[index] is UNSET):
-                self._report("time", "field `time`: a record has none", USES_ARRIVAL)
-        return tuple(times_ms), arrivals
+            headers.append(record.headers + marks)
+        return tuple(times_ms), arrivals, tuple(headers)
 
-    def _observe_clock(self, key: bytes | None, device_ms: int, arrival_ms: int) -> None:
-        name = (key or b"")[:KEY_BYTES_MAX].decode(errors="replace")
+    def _checked_time(self, key: bytes | None, moment: datetime, arrival_ms: int, reason: str) -> tuple[int, Headers]:
+        """The timestamp of a reading whose clock may be wrong, and its further headers. See `stamp` for `reason`.
+
+        A clock that keeps running months behind has started from a default, such as the date of its firmware.
+        """
+        name, device_ms = (key or b"")[:KEY_BYTES_MAX].decode(errors="replace"), (moment - EPOCH) // _MS
+        is_wrong = False
         if self._expects_old_times and device_ms < arrival_ms:
             self.clocks.forget(name)
         else:
-            self.clocks.observe(name, device_ms, arrival_ms)
+            is_wrong = self.clocks.observe(name, device_ms, arrival_ms)
+        is_past = not self._reads_files and arrival_ms - device_ms > LIVE_AGE_S_MAX * 1000
+        if is_past and is_wrong and self.clocks.is_running(name):
+            reason = "from a clock that was never set"
+        if reason:
+            self._report("clock", f"field `time`: {moment.isoformat(timespec='seconds')} is {reason}", USES_ARRIVAL)
+            return arrival_ms, ((DEVICE_TIME_HEADER, moment.isoformat().encode()),)
+        if is_wrong:
+            return device_ms, (WRONG_CLOCK,)
+        return device_ms, (HISTORICAL,) if is_past else ()
 
     def _with_rest(self, row: Any, payload: Document, headers: Headers) -> tuple[bytes, Headers]:
         """Add the flattened objects or, if no rule selects a reading, the members that no rule has read."""
@@ -293,7 +305,7 @@ class Interpreted:
     ) -> None:
         self._notices, self._transform = Notices(), transform
         self.lookups = lookups_of(transform)
-        self._interpreter = Interpreter(fields, zone, self._report, inf if accepts_any_age else AGE_S_MAX)
+        self._interpreter = Interpreter(fields, zone, self._report, inf if accepts_any_age else None)
         self._interpreter.reads_devices = reads_devices
         settings = source, fields.get(FORMAT_FIELD, "")
         self._digests = {name: digest(*settings, name, text) for name, text in fields.items() if name != FORMAT_FIELD}

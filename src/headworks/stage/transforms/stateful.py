@@ -30,8 +30,8 @@ from headworks.stage.kafka.partition_merge import PartitionMerge
 from headworks.stage.kafka.topics import TopicSource
 from headworks.stage.notices import Notices
 from headworks.stage.route import Route
+from headworks.stage.signals.late_records import LateKeys, LateSeries
 from headworks.stage.transforms.counter_advice import CounterAdvice, counter_label
-from headworks.stage.transforms.late_keys import LateKeys
 from headworks.stage.transforms.latest_values import LatestValues
 from headworks.stage.transforms.lookahead import Lookahead
 from headworks.stage.transforms.state_store import Checkpoint, StateStore, remember_changelog
@@ -185,7 +185,7 @@ class StatefulSql(Sql):
         self._store, self._spec, self._notices = store, spec, Notices()
         self._expire_ms = spec.expire_s * 1000 or float("inf")
         self._skips_late = spec.late == "skip"
-        self._late_keys = LateKeys(self._notices)
+        self._late_keys, self._late_series = LateKeys(self._notices), LateSeries()
         self._counter_advice = CounterAdvice()
         self._swept_bytes = dict[int, int]()  # by partition: the size after its last sweep
         calls = self._query.state.latest
@@ -218,28 +218,27 @@ class StatefulSql(Sql):
             key = record.key or b""
             if (earlier := latest.get(key)) is None:
                 previous.append(state.previous if (state := self._state(partition, record)) else None)
+                newest_ms = state.time_ms if state else 0
             else:
+                newest_ms = earlier.timestamp_ms
                 previous.append(earlier if record.timestamp_ms - earlier.timestamp_ms <= self._expire_ms else None)
+            if self._skips_late and record.timestamp_ms < newest_ms:
+                return None
             latest[key] = record
-        if self._skips_late and not self._are_in_order(partition, records):
-            return None
         if (outputs := query.apply_batch(records, previous)) is not None:
             for key, record in latest.items():
                 self._store.put(key, _encode(KeyState(partition, record.timestamp_ms, record, None)))
                 if self._skips_late:
                     self._late_keys.observe(key, is_late=False)
+                    self._late_series.end(key)
         return outputs
 
-    def _are_in_order(self, partition: int, records: Sequence[Record]) -> bool:
-        newest_ms = dict[bytes, int]()
-        for record in records:
-            key = record.key or b""
-            if key not in newest_ms and (state := self._state(partition, record)):
-                newest_ms[key] = state.time_ms
-            if record.timestamp_ms < newest_ms.get(key, 0):
-                return False
-            newest_ms[key] = record.timestamp_ms
-        return True
+    def _is_late(self, record: Record, newest_ms: int) -> bool:
+        """False once the key's clock has evidently been set back."""
+        if not is_late(max(record.timestamp_ms, order_ms(record)), newest_ms):
+            self._late_series.end(record.key or b"")
+            return False
+        return not self._late_series.is_set_back(record, newest_ms, round(time.time() * 1000))
 
     def _apply_each(self, query: RecordQuery, partition: int, records: Sequence[Record]) -> Result:
         outputs, failed = list[Record](), dict[int, str]()
@@ -253,7 +252,7 @@ class StatefulSql(Sql):
                 outcomes.setdefault("filtered", []).append(number)  # the query need not be able to read it
                 continue
             state = self._state(partition, record) or KeyState(partition, 0, None, None)
-            if self._skips_late and is_late(max(record.timestamp_ms, order_ms(record)), state.time_ms):
+            if self._skips_late and self._is_late(record, state.time_ms):
                 self._late_keys.observe(record.key or b"", is_late=True)
                 if has_counters:
                     self._counter_advice.add_late(record.key)

@@ -96,7 +96,8 @@ def test_a_queued_violation_counts_if_it_may_have_lasted(outage_ms: bytes, expec
     assert send(rule, record("a", {"level": 4}, 0, queued), record("a", {"level": 1}, 0.001, queued)) == expected
 
 
-def test_historical_readings_are_marked_and_never_replace_a_newer_one() -> None:
+def test_historical_readings_are_marked_and_never_replace_a_newer_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(time, "time", lambda: START_MS / 1000 + 3600)
     rule, old = rule_of(when="level > 3"), (HISTORICAL,)
     assert send(rule, record("a", {"level": 4}, 0, old)) == ["a firing"]
     rule.check_timers(0, 0)

@@ -10,18 +10,18 @@ from datetime import UTC, datetime
 import msgspec
 
 from headworks.connectors.mqtt.runtime.sparkplug.messages import Malformed
-from headworks.connectors.mqtt.runtime.sparkplug.node_clock import JITTER_MS_MAX, NodeClock
 from headworks.connectors.mqtt.runtime.sparkplug.payloads import Leaf, Value
 from headworks.model.records.field_types import FLOAT64, TEXT, FieldType
 from headworks.model.signals.validity import Quality, quality_named
-from headworks.records.event_order import HISTORICAL, STILL_CURRENT
+from headworks.records.event_order import HISTORICAL, ORDER_HEADER, STILL_CURRENT, WRONG_CLOCK
 from headworks.records.typed_records import types_header
-from headworks.stage.signals.device_time import ARRIVAL_TYPES, stamp
+from headworks.stage.signals.clock_offsets import OVERTAKEN
+from headworks.stage.signals.device_time import ARRIVAL_TYPES, LIVE_AGE_S_MAX, SKEW_MS_MAX, stamp
+from headworks.stage.signals.sender_clock import JITTER_MS_MAX, SenderClock
 from headworks.streams.log.record_batch import Record
 
 GOOD, NULL, SEQUENCE_GAP, UNCERTAIN_TIME = "Good", "BadNoValue", "UncertainSequenceGap", "UncertainTime"
 _STALE_CODE = 500
-_OVERTAKEN_MS_MAX = 1000  # by which a birth may be later than a change that it does not include
 _YEAR_10000_MS = 253_402_300_800_000
 _IGNITION_GOOD = (2,)  # write pending; its other good codes are those of OPC DA, or bad in the specification
 _TEXTS = dict.fromkeys(("text", "quality", "status", "device", "metric", "unit"), TEXT)
@@ -63,18 +63,18 @@ class Signal:
     time_ms: int = 0
     source_ms: int = 0  # its timestamp as the node has sent it
     sent_ms: int = 0  # of the message with its last change
-    lag_ms: int = 0  # of its timestamps behind those of the node's messages
+    withdrawn_ms: int = 0  # of its last record that a much older change has overtaken
     has_own_clock: bool = False  # the timestamp of its last change was not on the node's clock
 
     @property
     def is_valid(self) -> bool:
         return bool(self.status) and not self.status.startswith("Bad")
 
-    def time_of_change(self, source_ms: int | None, clock: NodeClock) -> int:
-        """The time of a change in the node's latest message, which is after the previous record.
+    def time_of_change(self, source_ms: int | None, clock: SenderClock) -> int:
+        """The time of a change in the node's latest message.
 
         A metric's timestamp may come from another clock than its message's, such as a PLC's, or never advance, as in
-        Eclipse Tahu's Python library. If it cannot be right, the message's time counts, and later ones shift with it.
+        Eclipse Tahu's Python library. If it cannot be right, the message's time counts.
         """
         sent_ms, is_same_message = clock.sent_ms, self.sent_ms == clock.sent_ms
         self.sent_ms = sent_ms
@@ -82,14 +82,13 @@ class Signal:
             return sent_ms
         translated_ms = clock.translate(source_ms)
         has_advanced = source_ms > self.source_ms or (is_same_message and source_ms == self.source_ms)
-        if has_advanced and self.time_ms - _OVERTAKEN_MS_MAX <= translated_ms + self.lag_ms <= sent_ms:
-            time_ms = translated_ms + self.lag_ms
-        else:
-            time_ms, self.lag_ms = sent_ms, max(0, sent_ms - translated_ms)
+        is_plausible = has_advanced and 0 <= sent_ms - translated_ms <= LIVE_AGE_S_MAX * 1000
+        needs_no_correction = abs(sent_ms - source_ms) <= SKEW_MS_MAX < abs(translated_ms - source_ms)
+        time_ms = translated_ms if is_plausible and not needs_no_correction else sent_ms
         self.has_own_clock = abs(time_ms - translated_ms) > JITTER_MS_MAX
         return time_ms
 
-    def historical_time(self, source_ms: int | None, clock: NodeClock, arrival_ms: int) -> int:
+    def historical_time(self, source_ms: int | None, clock: SenderClock, arrival_ms: int) -> int:
         """Raises Malformed unless the time is known."""
         time_ms = clock.translate(source_ms or 0)
         if not source_ms:
@@ -109,6 +108,20 @@ class Signal:
         self.source_ms = source_ms or self.source_ms
         self.value, self.status, self.time_ms = value, status, max(self.time_ms, time_ms)
         return self._record(value, status, self.time_ms, arrival_ms, source_ms)
+
+    def overtaken(
+        self, value: Value, status: str, time_ms: int, arrival_ms: int, source_ms: int | None
+    ) -> list[Record]:
+        """A change that is much older than the current record. See `stage/signals/clock_offsets.py`."""
+        records = list[Record]()
+        if self.withdrawn_ms != self.time_ms:
+            self.withdrawn_ms = self.time_ms
+            headers = (*_HEADERS, (ORDER_HEADER, b"%d" % (self.time_ms - 1)), HISTORICAL)
+            records.append(self._record(None, OVERTAKEN, self.time_ms, arrival_ms, None)._replace(headers=headers))
+        self.has_own_clock = True
+        change = self.changed(value, status, time_ms, arrival_ms, source_ms)
+        headers = (*_HEADERS, (ORDER_HEADER, b"%d" % self.time_ms), WRONG_CLOCK)
+        return [*records, change._replace(headers=headers, timestamp_ms=time_ms)]
 
     def historical(self, value: Value, status: str, time_ms: int, arrival_ms: int, source_ms: int) -> Record:
         """An earlier reading, which leaves the current one as it is. One that is newer replaces it."""
