@@ -12,6 +12,7 @@ engines:                        # storage backends
 
 console:                        # the web console; `console: true` uses the defaults
   listen: 127.0.0.1:8480
+  insecure: false               # true permits an address that other machines can reach, without TLS
   https:                        # a host name for the built-in proxy, instead of `url` and `proxy`
   url: https://ops.example.com/reference/   # public URL behind a reverse proxy
   proxy:                        # the proxy authenticates users

@@ -24,6 +24,7 @@ GROUPS = yaml.safe_load(Path(__file__).with_name("plan_keys.yaml").read_text())
 SAME_KEYS = {"AppAlerts": "Alerts", **dict.fromkeys(("Class", "Service", "Task", "Stage"), "Unit")}
 NOT_IN_A_SPEC = {
     "Platform.version": "has no effect",
+    "Console.insecure": "only permits the other settings",
     "Sasl.insecure": "only permits the other settings",
     "Platform.app": "selects the app that is compared",
     "Unit.nodes": "is part of a replicated service's definition; see test_setting_changes.py",

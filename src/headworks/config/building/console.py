@@ -43,9 +43,9 @@ def _check_listen(declared: Declared, settings: Console) -> None:
     path = ("console", "listen") if settings != Console(listen=settings.listen) else ("console",)
     if not host or not (port.isdecimal() and is_port(port)) or not (is_host(host) or _ip(host.strip("[]"))):
         declared.refuse(path, f"invalid address `{settings.listen}`", "write HOST:PORT, such as 127.0.0.1:8470")
-    elif not is_loopback(host.strip("[]")):
-        hint = "listen on 127.0.0.1 behind a reverse proxy with TLS"
-        declared.warn(path, "console traffic crosses the network in plain text", hint)
+    elif not is_loopback(host.strip("[]")) and not settings.insecure:
+        hint = "use `https:` or a reverse proxy with TLS; or add `insecure: true` if you trust the network"
+        declared.refuse(path, "logins would cross the network unencrypted", hint)
 
 
 def _check_url(declared: Declared, url: str) -> None:

@@ -5,7 +5,7 @@ from typing import Annotated, Any
 from pydantic import BeforeValidator, Field
 
 from headworks.config.reading.yaml_nodes import TypedText
-from headworks.config.schema.field_types import Constant
+from headworks.config.schema.field_types import Boolean, Constant
 from headworks.config.schema.proxy import HttpProxy
 from headworks.config.schema.section import Section, one_or_many
 
@@ -45,6 +45,9 @@ class Console(Section):
     listen: Constant = Field(
         default="",
         description="`HOST:PORT` to listen on. Default: 127.0.0.1 and a free port, chosen once.",
+    )
+    insecure: Boolean = Field(
+        default=False, description="Permit a `listen` address that other machines can reach, although it has no TLS."
     )
     https: Annotated[
         HttpProxy | None, BeforeValidator(_as_named, json_schema_input_type=Constant | HttpProxy | None)
