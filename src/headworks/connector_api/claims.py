@@ -14,6 +14,8 @@ from headworks.model.stage.positions import Position
 
 TAG = re.compile(r"\.w([0-9a-f]{12})-[0-9a-f]{8}")  # the origin, and a digest of the rest of the identity
 
+POSITION_MARKER = "position:"
+
 
 class Claim(msgspec.Struct, frozen=True, omit_defaults=True):
     """The writer, source and target of a slot. Addresses and machine ids are stored as digests."""
@@ -86,6 +88,11 @@ class SlotStore(Protocol):
 
     def close(self) -> None:
         """Disconnect."""
+
+
+def position_marker(target_group: str, source: str) -> str:
+    """The entry of a stage's memory by which the home knows that a target has held a position."""
+    return f"{POSITION_MARKER}{digest(target_group, source)}"
 
 
 def digest(*parts: str) -> str:

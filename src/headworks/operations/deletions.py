@@ -30,6 +30,7 @@ from headworks.host.offsite_status import BackupStatus, read_status
 from headworks.host.output.files import directory_of
 from headworks.model.changes import SettingChange
 from headworks.model.specs import PlatformSpec, TopicSpec, UnitSpec
+from headworks.model.stage.specs import without_topic_options
 from headworks.model.supervision.volumes import volume_path
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import END, START
@@ -105,6 +106,7 @@ class _Stores:
             "topic size": lambda: self._topic(store, self._new.topics[subject]),
             "topic keys": lambda: self._topic(store, self._new.topics[subject]),
             "targets": lambda: _total(self._targets(self._new.units[subject])),
+            "history": lambda: self._history(self._old.units[subject]),
             "log age": lambda: self._old_logs(self._new.units[subject]),
             "log size": lambda: self._excess_logs(self._new.units[subject]),
             "state": lambda: UNKNOWN,
@@ -144,6 +146,12 @@ class _Stores:
                 yield self._archive(unit, target, was_declared)
             elif was_declared:
                 yield UNKNOWN
+
+    def _history(self, archive: UnitSpec) -> Amount:
+        """The topic's records. Any of them may not be archived yet, and no later one will be."""
+        assert archive.stage is not None
+        topic = TopicSpec(without_topic_options(archive.stage.source))
+        return self._topic("topic keys", topic) if self._is_local else UNKNOWN
 
     def _former_stage(self, unit: UnitSpec) -> UnitSpec | None:
         def position(other: UnitSpec) -> str:

@@ -677,7 +677,7 @@ class Delivery:
 
     def _report_loss(self) -> None:
         if (lost := self._source.lost) > self.progress.lost:
-            records = "1 record was" if lost == 1 else f"{lost:,} records were"
+            records = "1 record was" if lost == 1 else f"up to {lost:,} records were"  # offsets also count transactions
             incidents.report(f"{records} deleted before delivery to {self.name}", key=f"lost:{self.name}")
             self._update_progress(lost=lost)
 

@@ -183,12 +183,12 @@ def test_the_record_key_and_time_can_identify_a_row(shop):
     now_ms = round(time.time() * 1000)
     instants = [(b"a", 0), (b"a", 1), (b"b", 0), (b"a", 0), (b"c", 1)]
     dead_letter(shop, [Record(key, b'{"n": 1}', (), now_ms + ms) for key, ms in instants], [0, 1, 2], "key", "time")
-    assert shop.redrive().endswith("1 skipped as superseded by newer records, 2 for cook")
+    assert shop.redrive().endswith("2 for cook; 1 skipped as superseded by newer records")
 
 
 def test_the_search_begins_at_the_oldest_dead_letter(shop):
     dead_letter(shop, [Record(None, b'{"id": %d}' % id) for id in (7, 7, 8)], [0, 2], "id")
-    assert shop.redrive().endswith("1 skipped as superseded by newer records, 1 for cook")
+    assert shop.redrive().endswith("1 for cook; 1 skipped as superseded by newer records")
 
 
 def test_a_copy_for_another_reader_supersedes_nothing(shop):

@@ -101,6 +101,12 @@ def test_the_plant_of_the_readme_is_restored_with_every_row(*, is_offsite: bool)
         collect(here, folder)
         assert_every_row(here, folder)
 
+        here.hw("down")
+        for path in folder.glob("plant.db*"):
+            path.unlink()
+        vanished = here.hw("backup", str(here.root / "later.backup"))
+        assert vanished.code == 3 and "plant.db (a stage has written to it" in vanished.err, vanished.err
+
 
 def test_a_backup_has_the_latest_spans_and_reports_its_gap() -> None:
     with modbus_fleet(1) as fleet, site() as here:

@@ -21,7 +21,7 @@ def test_undeliverable_letters_are_kept_unless_the_operator_discards_them() -> N
         assert error["message"].startswith("cannot redrive record 1")
         assert platform.get("/v1/dead-letters/raw")["pending"] == 2
         _, result = call(platform.home, "POST", "/redrive", {"topic": "raw", "skip_undeliverable": True}, **OPERATOR)
-        assert result == {"summary": "1 record sent back to raw: 1 for all readers, 1 skipped"}
+        assert result == {"summary": "1 record sent back to raw: 1 for all readers; 1 skipped"}
         assert platform.get("/v1/dead-letters/raw")["pending"] == 0
         changes = platform.get("/v1/events?changes=1&by=alice&subject=raw")["events"]
         assert [change["kind"] for change in changes] == ["ChangeFailed", "Changed"]

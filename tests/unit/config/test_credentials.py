@@ -17,6 +17,7 @@ from headworks.model.specs import PlatformSpec, Probe
 from headworks.notifications.delivery import Undelivered
 from headworks.operations.alarms.options import admit_webhook
 from headworks.system.alarms.sender import ping
+from support.config import loaded_from
 
 EXPOSED = "credentials would cross the network unencrypted"
 SOURCE = "stages: {a: {from: '%s', to: raw}}"
@@ -214,3 +215,14 @@ def test_remote_postgresql_servers_are_verified(
 def test_a_check_verifies_the_server_that_gets_its_secret(url: str, headers: dict[str, str], is_verified: bool) -> None:
     context = tls_context(Probe("http", url, 1, 1, 1, headers=headers), ["hunter22"])
     assert (context.verify_mode == ssl.CERT_REQUIRED, context.check_hostname) == (is_verified, is_verified)
+
+
+@pytest.mark.parametrize(
+    "template",
+    ["alerts: {to: 'https://hooks.slack.com/services/%s'}", "backup: {to: /b, env: {AWS_SECRET_ACCESS_KEY: '%s'}}"],
+)
+def test_a_literal_token_of_a_chat_or_repository_is_refused(tmp_path, template):
+    with pytest.raises(ConfigError) as error:
+        loaded_from(tmp_path, f"platform: p\n{template % 'T0/B0/hunter2'}")
+    assert ["literal password" in item.message for item in error.value.errors] == [True]
+    assert loaded_from(tmp_path, f"platform: p\n{template % '${secret:s}'}").spec.name == "p"

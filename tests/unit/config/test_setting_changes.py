@@ -46,7 +46,6 @@ def planned(directory: Path, template: str, old: str, new: str, redactor: Redact
         "alerts: {to: 'https://ntfy.example/%s'}",
         "alerts: {routes: [{to: 'https://a.example/x'}, {to: 'https://a.example/${secret:a}/%s'}]}",
         "alerts: {heartbeat: 'https://ping.example/%s'}",
-        "backup: {to: /srv/b, env: {AWS_SECRET_ACCESS_KEY: %s}}",
         "services: {db: {use: postgresql, settings: {app.secret: %s}}}",
     ],
 )
@@ -99,7 +98,7 @@ def test_known_secrets_are_hidden_under_any_name(tmp_path: Path) -> None:
         ),
         ("%s", "", "shared_topics: '*'", "protection"),
         ("%s", "", "health: {enabled: false}", "protection"),
-        ("console: {listen: '%s:8000'}", "127.0.0.1", "0.0.0.0", "protection"),
+        ("console: {listen: '%s:8000', insecure: true}", "127.0.0.1", "0.0.0.0", "protection"),
         ("console: {%s}", "https: ops.example.com", "", "protection"),
         (WEB, "health: {tcp: 1}", "", "protection"),
         (WEB, "ready: {tcp: 1}", "", "protection"),

@@ -181,9 +181,10 @@ def test_a_crash_at_any_step_loses_and_repeats_no_row(archive, monkeypatch, prep
     assert crash_at > 5
 
 
-def test_a_correction_ends_the_recovery(archive):
+@pytest.mark.parametrize(("days_ago", "rows"), [(400, RECENT_ROWS), (0, EVERY_ROW)])
+def test_only_a_change_of_the_expired_days_ends_the_recovery(archive, days_ago, rows):
     rewrite = Rewrite(shortened(archive).path, "s")
     with rewrite.exclusive():
-        StagedChange(archive.storage, rewrite).commit()
+        StagedChange(archive.storage, rewrite).commit(range(ago(days_ago), ago(-1)))
     archive.maintain(LONG)
-    assert archive.numbers() == RECENT_ROWS
+    assert archive.numbers() == rows

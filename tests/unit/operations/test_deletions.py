@@ -128,3 +128,15 @@ def test_a_refused_request_is_repeated_only_with_consent(consent: Consent, expec
         with pytest.raises(Refused, match="30d → 1d"):
             consent.send(request)
     assert sent == expected
+
+
+@pytest.mark.parametrize("new", ["topics: {readings: {}}", "topics: {reading: {history: 730d}}"])
+def test_ending_the_history_of_a_topic_in_use_needs_confirmation(tmp_path: Path, new: str) -> None:
+    old, writer = "topics: {readings: {history: 730d}}", "\nstages: {s: {from: 'mqtt://hub/#', to: readings}}"
+    assert amounts(tmp_path, old + writer, new + writer) == []
+    with Log.open(tmp_path) as log:
+        log.create("readings")
+        log.partition("readings").write([Record(b"k", os.urandom(100_000), (), 5)], now_ms=5)
+        log.flush()
+    assert amounts(tmp_path, old + writer, new + writer) == ["up to 100 kB"]
+    assert amounts(tmp_path, old + writer, "") == []

@@ -6,6 +6,7 @@ from typing import Literal
 
 from headworks.config.building.credentials import LITERAL_PASSWORD, admitted
 from headworks.config.building.declared import Declared, KeyPath
+from headworks.config.inline_secrets import has_literal_password
 from headworks.config.schema.alerts import Alerts
 from headworks.errors import Refused
 from headworks.model.specs import AlertRoute, AlertSettings
@@ -60,7 +61,7 @@ def destination_url(declared: Declared, written: str, path: KeyPath, only: Liter
         hint = "run `hw secret set NAME`, and write apprise:${secret:NAME}"
         declared.refuse(path, "an Apprise URL must use a secret, because it usually contains a token", hint)
         return url
-    if _LITERAL_CREDENTIAL.search(url):
+    if _LITERAL_CREDENTIAL.search(url) or has_literal_password(url):
         declared.refuse(path, *LITERAL_PASSWORD)
         return url
     url = admitted(declared, path, url, admit_destination)

@@ -75,7 +75,7 @@ def changed_settings(old: PlatformSpec | None, new: PlatformSpec, redactor: Reda
             changes.append(renames.with_risk(removal, unit))
     changes += _resources("topics", _topics(old), _topics(new), redactor)
     changes += _resources("volumes", _volumes(old), _volumes(new), redactor)
-    changes = with_history_risks(with_limit_risks(changes, new.units), old.units, new.units)
+    changes = with_history_risks(with_limit_risks(changes, new.units), old, new)
     return with_report_effects(changes, old, new)
 
 

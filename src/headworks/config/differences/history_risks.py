@@ -1,26 +1,25 @@
 """Marks the changes after which a topic's history no longer has the files that were archived so far."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from pathlib import PurePath
 
 from msgspec.structs import replace
 
+from headworks.config.differences.risks import ENDS_HISTORY
 from headworks.connector_api.registry import LOCAL_ARCHIVE_KINDS
 from headworks.connector_api.topic_archives import topic_archives
 from headworks.model.changes import SettingChange
-from headworks.model.specs import UnitSpec
-from headworks.model.stage.specs import Address, is_topic
+from headworks.model.specs import PlatformSpec, UnitSpec
+from headworks.model.stage.specs import Address, is_topic, without_topic_options
 from headworks.names import short
 
 _DECISIVE_KEYS = {"from", "to", "sql", "fields", "format", "command", "plugin", "directory", "formerly", "node"}
 
 
-def with_history_risks(
-    changes: Iterable[SettingChange], old: Mapping[str, UnitSpec], new: Mapping[str, UnitSpec]
-) -> list[SettingChange]:
+def with_history_risks(changes: Iterable[SettingChange], old: PlatformSpec, new: PlatformSpec) -> list[SettingChange]:
     """Mark one change for each such topic: of its archive stage, or else of the stage that takes precedence."""
-    marked, successors = list(changes), topic_archives(new.values())
-    for topic, (unit, target) in topic_archives(old.values()).items():
+    marked, successors = list(changes), topic_archives(new.units.values())
+    for topic, (unit, target) in topic_archives(old.units.values()).items():
         successor = successors.get(topic)
         if not is_topic(topic) or (successor and _files_of(*successor) == _files_of(unit, target)):
             continue
@@ -28,10 +27,17 @@ def with_history_risks(
         causes = [index for subject in subjects for index, change in enumerate(marked) if change.subject == subject]
         causes.sort(key=lambda index: _DECISIVE_KEYS.isdisjoint(marked[index].key.split(".")))
         warning = f"the history of {topic} loses the rows that {short(unit.full_name)} has archived; its files stay"
+        if successor is None and _is_in_use(topic, new):
+            warning = f"{ENDS_HISTORY} {topic}; the files stay, but its other records will expire"
         for index in causes[:1]:
             change = marked[index]
             marked[index] = replace(change, risk="data", warning="; ".join(filter(None, [change.warning, warning])))
     return marked
+
+
+def _is_in_use(topic: str, platform: PlatformSpec) -> bool:
+    stages = (unit.stage for unit in platform.units.values() if unit.stage)
+    return topic in platform.topics or any(topic in map(without_topic_options, stage.targets) for stage in stages)
 
 
 def _files_of(unit: UnitSpec, target: Address) -> tuple[object, ...]:

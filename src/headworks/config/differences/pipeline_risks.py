@@ -11,6 +11,7 @@ from headworks.config.differences.limits import Limits
 from headworks.model.alarms.rules import RuleSpec
 from headworks.model.changes import SettingChange
 from headworks.model.label_selectors import fits_labels
+from headworks.model.scheduling.triggers import Data
 from headworks.model.specs import UnitSpec
 from headworks.model.stage.graph import capture_before, filtered_replicas, reachable, reaches_replica
 from headworks.names import short
@@ -88,7 +89,7 @@ class PossibleRenames:
         if unit.stage:
             former = unit.stage.formerly or unit.name
             warning = f"if {successor.name} replaces it, set `formerly: {former}` to neither repeat nor skip records"
-        elif self._has_topics and unit.uses_topics:
+        elif self._has_topics and unit.uses_topics and not any(isinstance(item, Data) for item in unit.triggers):
             warning = f"if it reads topics in a group named after it, {successor.name} does not inherit its position"
         else:
             return removal

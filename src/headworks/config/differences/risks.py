@@ -16,8 +16,10 @@ from headworks.model.changes import Risk, SettingChange
 from headworks.model.specs import UnitSpec
 
 Store = Literal[
-    "topic age", "topic size", "topic keys", "targets", "log age", "log size", "state", "volume", "backups", "home"
-]
+    "topic age", "topic size", "topic keys", "targets", "history", "log age", "log size", "state", "volume", "backups",
+    "home",
+]  # fmt: skip
+ENDS_HISTORY = "ends the history of"  # in the warning of a change that leaves a topic without its archive
 _UNIT = r"(?:services|tasks|stages)\.[^.]+\."
 _PROXY = rf"(?:{_UNIT}proxy|console\.https)\."
 _TOPIC = r"topics\..+\."
@@ -220,6 +222,8 @@ def risk_of(key: str, old: Any, new: Any) -> tuple[Risk | None, str]:
 
 def store_at_risk(setting: SettingChange) -> Store | None:
     """The data that a setting of a plan deletes, if there is any."""
+    if ENDS_HISTORY in setting.warning:
+        return "history"
     for pattern, rule in zip(_patterns(), _RULES, strict=True) if setting.risk == "data" else ():
         if pattern.fullmatch(setting.key) and rule.warning in setting.warning:
             return rule.store

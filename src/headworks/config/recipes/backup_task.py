@@ -6,13 +6,14 @@ from pathlib import Path
 from pydantic import ValidationError
 
 from headworks.config.building.credentials import LITERAL_PASSWORD
-from headworks.config.inline_secrets import has_literal_password
+from headworks.config.inline_secrets import has_literal_password, mask_value
 from headworks.config.reading.variables import VariableError
 from headworks.config.reading.yaml_nodes import MappingNode, Node, ScalarNode, plain
 from headworks.config.schema.backup import Backup
 from headworks.config.schema.validate import ValidationContext
 from headworks.errors import Refused
 from headworks.foundation.plaintext import admit_plaintext, split_opt_out
+from headworks.foundation.redact import MARK
 from headworks.model.offsite import RECIPE, TASK
 
 EVERY_S_MIN = 10.0
@@ -86,6 +87,8 @@ def _credentials_problem(settings: Backup, context: ValidationContext) -> tuple[
         return None  # reported with the task
     if has_literal_password(repository):
         return "to", *LITERAL_PASSWORD
+    if any(mask_value(name, str(value)) == MARK for name, value in settings.env.items()):
+        return "env", *LITERAL_PASSWORD
     if repository.startswith("rest:http://"):
         try:
             admit_plaintext(repository, "use rest:https://", has_login="RESTIC_REST_PASSWORD" in settings.env)

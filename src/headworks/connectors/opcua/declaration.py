@@ -17,6 +17,7 @@ from headworks.connector_api.declaration import (
     split_path,
 )
 from headworks.connector_api.lists.device_lists import TAGS_MAX
+from headworks.connector_api.polling.connector import POLLER_OPTIONS
 from headworks.connector_api.servers import file_name, server_problem
 from headworks.connectors.opcua.lists import TAGS
 from headworks.foundation.durations import duration
@@ -112,6 +113,9 @@ SOURCE = Connector(
             partial(_check_interval, "1d"),
             "Store rows of the latest values at this interval, up to `1d`",
             "each change",
+        ),
+        "name": Option(
+            POLLER_OPTIONS["name"].check, "The key of sampled rows, and the prefix of live values", "the stage's name"
         ),
         "backfill": Option(
             partial(_check_interval, "30d"),

@@ -4,6 +4,8 @@ from collections.abc import Mapping
 from fnmatch import fnmatchcase
 from math import inf
 
+from msgspec.structs import replace
+
 from headworks.core.alarms.alerts import attended_groups, complete_groups
 from headworks.model.alarms.alerts import Alert, Problem
 from headworks.model.alarms.controls import has_labels
@@ -64,10 +66,14 @@ def _all_routes(settings: AlertSettings) -> list[AlertRoute]:
 
 
 def _routes_for(problem: Problem, own: list[AlertRoute], all_routes: list[AlertRoute]) -> list[AlertRoute]:
-    """The routes of one destination that an alert takes. One that matches no route at all takes each of them."""
+    """The routes of one destination that an alert takes. One that matches no route at all takes each of them.
+
+    If all of them escalate, it takes the earliest without the delay, because nobody could acknowledge it in time.
+    """
     if any(_matches(route, problem) for route in all_routes):
         return [route for route in own if _matches(route, problem)]
-    return own
+    earliest_s = _delay_s(all_routes)
+    return [replace(route, escalate_after_s=0.0) if route.escalate_after_s == earliest_s else route for route in own]
 
 
 def _delays_s(settings: AlertSettings, url: str, alerts: Mapping[str, Alert]) -> dict[str, float]:

@@ -26,7 +26,7 @@ from headworks.model.history.reports import SHIFT, period_minutes
 
 ROWS_MAX, PERIODS_MAX, NOTES_MAX = 50, 31, 8
 GROUPS_MAX, CHART_GROUPS_MAX = 15, 12  # that are picked from too many
-LEGEND = f"Values with {MARK} and orange bars are incomplete or guessed. Coverage is the share of time with readings."
+LEGEND = f"Values with {MARK} (orange in a chart) are incomplete or guessed. Coverage is the share of time with data."
 ACCENT, EARLIER, WARNING, MUTED, FAINT = "#1F4E79", "#B4BFCC", "#E8A33D", "#595959", "#E3E7EC"
 BAR_COLOURS = ((ACCENT, WARNING), (EARLIER, "#F5CF94"))  # usual and doubtful, of the own range and the earlier one
 _POSITIONS = ("mean", "min", "max", "last")  # a percentage of a temperature means nothing

@@ -21,10 +21,10 @@ from headworks.history.changes.applying import FileUpdate, outdated_files
 from headworks.history.changes.edits import Edit
 from headworks.history.changes.effects import ColumnEffect, RowTotals, column_effects, unmatched_fields
 from headworks.history.changes.side_effects import SideEffects
-from headworks.history.changes.staging import StagedChange
+from headworks.history.changes.staging import StagedChange, ends_recovery
 from headworks.history.changes.unarchived import UnarchivedRecords
 from headworks.history.changes.undo import Undo
-from headworks.history.changes.workspace import Progress, Workspace, own_files, schemas_of
+from headworks.history.changes.workspace import SQL_TIME, Progress, Workspace, own_files, schemas_of
 from headworks.history.files.handshake import Handshake
 from headworks.history.files.journal import CORRECTIONS_MAX, Correction, undo_directory, with_days
 from headworks.history.files.loaded_timings import timings_change
@@ -37,6 +37,9 @@ from headworks.history.snapshot import ArchiveSnapshot
 from headworks.streams.client.interface import KafkaClient
 
 FLUSH_S, POLL_S = 15.0, 0.2  # for the stage to write its next file
+
+
+ENDS_RECOVERY = "this frees the files that a shortened retention has removed; `hw rollback` cannot restore them"
 
 
 class ChangeOrder(NamedTuple):
@@ -96,6 +99,9 @@ class HistoryEditor:
                 workspace.states.retype()
                 unarchived.check(workspace.snapshot, edit.period, with_days([], workspace.removed.counts))
                 outcome = _outcome(workspace, edit, order)
+                period = SQL_TIME if edit.changes_types or workspace.columns.retyped else edit.period
+                if outcome.has_effect and ends_recovery(self._storage, period):
+                    outcome.warnings.append(ENDS_RECOVERY)
                 if not (order.is_confirmed and outcome.has_effect):
                     return outcome
                 head = workspace.snapshot.head.schema.remove_metadata()
@@ -107,7 +113,7 @@ class HistoryEditor:
                     self._hand_over_columns(workspace)
                 staged = self._stage(workspace, edit, outcome.correction)
             shutil.rmtree(scratch)
-            staged.commit()
+            staged.commit(period)
             self._forget(outcome.correction.number - CORRECTIONS_MAX)
         return outcome
 

@@ -65,7 +65,7 @@ class RecomputedFiles:
             lineage = staged.lineage(RECOMPUTED)
             lineage.recomputed = sorted({*lineage.recomputed, (period.start, period.stop)})
             self._mark_corrections(staged, period)
-            staged.commit()
+            staged.commit(period)
         return removed, added
 
     def _update_states(

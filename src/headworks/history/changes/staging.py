@@ -20,6 +20,11 @@ from headworks.history.files.storage import DirectoryStorage, StoredFile
 from headworks.native.permissions import copy_permissions
 
 
+def ends_recovery(storage: DirectoryStorage, period: range) -> bool:
+    """Whether recoverable files would lack a change of this period, or repeat its rows. Files hold whole days."""
+    return RecoverableFiles(storage).exist and period.start // DAY_MS <= expired_before_ms(storage) // DAY_MS
+
+
 class StagedChange:
     """Use it within `rewrite.exclusive()`. Nothing is visible before `commit`."""
 
@@ -84,11 +89,12 @@ class StagedChange:
         lineage.add_merged(paths, day)
         return paths
 
-    def commit(self) -> None:
-        """Wait for readers and backups, and publish all files at once."""
+    def commit(self, period: range) -> None:
+        """Wait for readers and backups, and publish all files at once. The change concerns only this period."""
         for writer, lineage in self._lineages.items():
             lineage.save(lineage_path(self.directory, self._storage.prefix + writer), expired_before_ms(self._storage))
-        RecoverableFiles(self._storage).discard()  # they lack this change, and may repeat its rows
+        if ends_recovery(self._storage, period):
+            RecoverableFiles(self._storage).discard()
         self._match_archive()
         self._rewrite.commit(self._superseded)
 

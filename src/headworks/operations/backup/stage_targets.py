@@ -8,31 +8,35 @@ gives them no further records. So a target that is captured then is neither ahea
 """
 
 import os
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
 from headworks.connector_api import registry
+from headworks.connector_api.claims import POSITION_MARKER, position_marker
 from headworks.errors import Error
 from headworks.home import Layout
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.stage.specs import stage_in
+from headworks.model.stage.specs import group_of, stage_in
 from headworks.names import short
 from headworks.operations.backup.instant import Instant, check_deadline
 from headworks.operations.backup.parquet_archives import ParquetArchives
 from headworks.operations.backup.report import Report, SavedTarget
 from headworks.store.sqlite.live_copy import SIDECARS, DatabaseSnapshot, is_database
 from headworks.system.runs.spawn_request import Installation, expand
+from headworks.system.stage import memory as stage_memory
 
 TARGETS = f"{Layout.RESTORED}/targets"
 
 
 class StageTargets:
-    """A participant of the instant. `targets` are those of this node that exist."""
+    """A participant of the instant. `targets` are those of this node that exist, and `vanished` have existed."""
 
     def __init__(self, home: Path, platform: PlatformSpec | None, report: Report) -> None:
         self._home = home
-        declared = _declared_targets(home, platform, report) if platform is not None else ()
+        declared = dict(_declared_targets(home, platform, report)) if platform is not None else {}
+        self._written = {target for target, was_written in declared.items() if was_written}
+        self.vanished: list[SavedTarget] = []
         self._declared = sorted({os.path.realpath(target.path): target for target in declared}.items())
         self.targets: list[SavedTarget] = []
         self.archives = ParquetArchives()
@@ -53,6 +57,8 @@ class StageTargets:
                     self._databases[path] = snapshot
             if _may_exist(path):
                 self.targets.append(target)
+            elif target in self._written:
+                self.vanished.append(target)
 
     def database(self, path: Path) -> DatabaseSnapshot | None:
         """The view of the instant, if the file is a target. The caller closes it."""
@@ -82,23 +88,35 @@ def _may_exist(path: str) -> bool:
     return True
 
 
-def _declared_targets(home: Path, platform: PlatformSpec, report: Report) -> Iterator[SavedTarget]:
+def _declared_targets(home: Path, platform: PlatformSpec, report: Report) -> Iterator[tuple[SavedTarget, bool]]:
+    """Each target, and whether its stage has written to it."""
+    memory = stage_memory.load(home)
     for name, unit in platform.units.items():
         if unit.stage is None or unit.here == () or not any(map(_may_be_local, unit.stage.targets)):
             continue
         try:
-            yield from _targets_of(home, platform, unit)
+            yield from _targets_of(home, platform, unit, memory)
         except (Error, OSError, ValueError, LookupError) as error:
             reason = error.message if isinstance(error, Error) else str(error)
             report.omit(f"targets of {short(name)}", f"their paths cannot be determined: {reason}")
 
 
-def _targets_of(home: Path, platform: PlatformSpec, unit: UnitSpec) -> Iterator[SavedTarget]:
+def _targets_of(
+    home: Path, platform: PlatformSpec, unit: UnitSpec, memory: Mapping[str, Collection[str]]
+) -> Iterator[tuple[SavedTarget, bool]]:
     launch = expand(Installation(str(home.absolute()), secret=b""), platform, unit, f"{unit.full_name}#0")
-    for address in stage_in(launch.env).targets:
+    stage = stage_in(launch.env)
+    name = stage.position_name(unit.app, unit.name)
+    source, markers = registry.parse_address(stage.source), memory.get(name, ())
+    for address in stage.targets:
         connector = registry.connector_by_prefix(registry.TARGETS, address)
-        if connector is not None and (path := registry.local_path(address)):
-            yield SavedTarget(os.path.abspath(Path(launch.directory, path)), bool(connector.archive))
+        if connector is None or not (path := registry.local_path(address)):
+            continue
+        if source.in_kafka:
+            was_written = position_marker(group_of(name, registry.parse_address(address)), source.name) in markers
+        else:  # only the running source knows its name
+            was_written = any(marker.startswith(POSITION_MARKER) for marker in markers)
+        yield SavedTarget(os.path.abspath(Path(launch.directory, path)), bool(connector.archive)), was_written
 
 
 def _may_be_local(target: str) -> bool:

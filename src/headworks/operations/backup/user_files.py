@@ -65,6 +65,9 @@ class UserFiles:
             self._save_roots([top for top in USER_TOPS if os.path.lexists(self._home / top)], instant_at)
             for target in self._targets.targets:
                 self._save_target(target, instant_at)
+            for target in self._targets.vanished:
+                if not self._exclusions.skips_outside(target.path, applied_from(self._home).folder):
+                    self._report.omit(target.path, "a stage has written to it, but it no longer exists")
             for name in self._links:
                 self._check_link(name)
 

@@ -53,6 +53,7 @@ _EXAMPLES = """
 #     high: {{topic: readings{key}, when: {condition}, for: 10s}}
 
 # For a table of daily values, uncomment this report and run `hw report daily`. A counter needs the measure `increase`.
+# For a row per shift, write `per: shift`, and add `shifts: {{early: "06:00", late: "14:00", night: "22:00"}}`.
 # reports:
 #   daily:
 #     topic: readings

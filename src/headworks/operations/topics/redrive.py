@@ -187,10 +187,11 @@ def _count_sent(outcomes: Counter[Route | Skip]) -> int:
 
 
 def _summary(name: str, outcomes: Counter[Route | Skip], routes: Routes) -> str:
-    parts = ", ".join(
-        f"{count:,} for {outcome.group or 'all readers'}" if isinstance(outcome, Route) else f"{count:,} {outcome}"
-        for outcome, count in outcomes.items()
-    )
+    readers = [
+        f"{count:,} for {item.group or 'all readers'}" for item, count in outcomes.items() if isinstance(item, Route)
+    ]
+    skips = [f"{count:,} {item}" for item, count in outcomes.items() if not isinstance(item, Route)]
+    parts = "; ".join(filter(None, map(", ".join, (readers, skips))))
     warnings = [
         f"warning: no unit of this node reads as {route.group}; unless it runs elsewhere, nobody receives its records"
         for route in outcomes

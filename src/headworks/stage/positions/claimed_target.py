@@ -9,7 +9,7 @@ from typing import Any, Literal
 
 from msgspec.structs import replace
 
-from headworks.connector_api.claims import TAG, Claim, Slot, SlotStore, digest
+from headworks.connector_api.claims import TAG, Claim, Slot, SlotStore, digest, position_marker
 from headworks.connector_api.registry import SOURCES, TARGETS
 from headworks.errors import Conflict, Unavailable
 from headworks.model.stage.home import StageHome
@@ -57,7 +57,7 @@ class FirstStart:
         route = self._route
         if not SOURCES[route.source.kind].replayable:
             return
-        key = f"position:{digest(route.target_group, source)}"
+        key = position_marker(route.target_group, source)
         self._table = digest(claim.table, claim.by, claim.location) if claim and not route.source.in_kafka else ""
         if not (positions or is_fork) and (before := memory.recall(key)) and self._has_vanished(source, before):
             effect = "skipped" if route.spec.start == "newest" else "delivered again"

@@ -7,11 +7,11 @@ import posixpath
 import re
 from collections.abc import Mapping
 
-from headworks.connector_api.registry import TARGETS, connector_by_prefix, parse_address
+from headworks.connector_api.registry import SOURCES, TARGETS, connector_by_prefix, parse_address
 from headworks.core.scheduling.trigger_queues import abandoned_queues
 from headworks.errors import Refused
 from headworks.model.specs import UnitSpec
-from headworks.model.stage.specs import SHARED, Address, without_topic_options
+from headworks.model.stage.specs import SHARED, Address, StageSpec, without_topic_options
 from headworks.names import short, split_app
 
 Ways = dict[tuple[str, str, str, str], UnitSpec]
@@ -29,9 +29,10 @@ REWIRE = "to remove or reorder stages, change their `from` and leave each `to` u
 def check_renamed(old: Mapping[str, UnitSpec], new: Mapping[str, UnitSpec]) -> None:
     """Raise Refused if a new stage would copy the source of a removed stage to its target from the beginning.
 
-    Likewise if a new data trigger would skip the queue of a removed one.
+    Likewise if a new data trigger would skip the queue of a removed one, or a device would get another key.
     """
     _check_triggers(old, new)
+    _check_device_names(old, new)
     before, now = _routes(old), _routes(new)
     _check_replaced(before, now)
     _check_replaced(_by_destination(before), _by_destination(now), only_same_records=True)
@@ -49,6 +50,30 @@ def _check_triggers(old: Mapping[str, UnitSpec], new: Mapping[str, UnitSpec]) ->
             hint=f"in its `data:`, set `formerly: {written}` to keep them, or `start: newest` to skip them",
             code="renamed_stage",
         )
+
+
+def _check_device_names(old: Mapping[str, UnitSpec], new: Mapping[str, UnitSpec]) -> None:
+    """Rules, reports and the history know a single device by the name of its stage."""
+    removed = {
+        (unit.app, unit.stage.source): unit
+        for name, unit in old.items()
+        if name not in new and unit.stage and _names_its_device(unit.stage)
+    }
+    for name, unit in new.items():
+        if name not in old and unit.stage and (former := removed.get((unit.app, unit.stage.source))):
+            raise Refused(
+                f"cannot rename the stage {short(former.full_name)} to {short(name)}: its name is the key of its "
+                "readings, which rules and reports would no longer find",
+                hint=f"to keep the key, add `name={former.name}` to the options in `from`; to change it, "
+                f"add `name={unit.name}`",
+                code="renamed_stage",
+            )
+
+
+def _names_its_device(stage: StageSpec) -> bool:
+    source = connector_by_prefix(SOURCES, stage.source)
+    has_option = source is not None and "name" in source.options
+    return has_option and not stage.devices and not re.search(r"[?&]name=", stage.source)
 
 
 def _check_replaced(before: Ways, now: Ways, *, only_same_records: bool = False) -> None:

@@ -165,6 +165,8 @@ def test_an_alert_that_matches_no_route_takes_them_all():
     waiting = withheld(node.state.alerts, settings, "manager", START + 45)
     assert waiting == {HOT.about: inf, "rule:cold:a": 15, "hall/db": 15}
     assert receives_warnings(settings, "crew")
+    only_escalating = replace(settings, to=("manager",), routes=routes[1:])
+    assert withheld(node.state.alerts, only_escalating, "manager", START + 45) == {"rule:cold:a": 15}
 
 
 @pytest.mark.parametrize(("line", "recipients"), [("1", ["one"]), ("3", ["one", "two"])])

@@ -50,3 +50,18 @@ def test_other_options_do_not_hide_a_rename(old, new):
 )
 def test_a_replacement_that_repeats_nothing_is_accepted(old, new, sql):
     check_renamed(units("a", old), units("b", new, sql=sql))
+
+
+@pytest.mark.parametrize("source", ["modbus://plc/1?every=1s", "opc.tcp://plc?sample=1s"])
+def test_a_rename_does_not_change_the_key_of_a_device_by_accident(source):
+    def poller(name, option="", **settings):
+        stage = StageSpec(source + option, ("readings",), **settings)
+        return {f"main/{name}": UnitSpec("main", name, "service", ("x",), "/plant", stage=stage)}
+
+    for renamed in (poller("meter"), poller("meter", formerly="device")):
+        with pytest.raises(Refused, match="its name is the key") as refused:
+            check_renamed(poller("device"), renamed)
+        assert "`name=device`" in refused.value.hint
+    check_renamed(poller("device"), poller("meter", "&name=device"))
+    check_renamed(poller("device", "&name=tank"), poller("meter", "&name=tank", formerly="device"))
+    check_renamed(poller("meter", formerly="device"), poller("meter", formerly="device"))

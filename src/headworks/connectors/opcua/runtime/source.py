@@ -49,7 +49,8 @@ class OpcUaSource(BackgroundSource):
 
     def __init__(self, route: Route) -> None:
         super().__init__(route)
-        self._spec, self._prefix = route.spec, route.stage_name
+        self._spec = route.spec
+        self._prefix = route.source.options.get("name") or route.stage_name
         self._sample_s = duration(route.source.options.get("sample", "0s"))
         self.has_fixed_fields = not self._sample_s  # a row changes with its subtree
         variables = declared_variables(route.spec)

@@ -196,7 +196,8 @@ class Maintenance:
         if expired := expired_files(summaries, trusted_now(), self._keep_s) if self._keep_s else []:
             with unobserved:
                 self._delete({file: summaries[file] for file in expired})
-            log.info("deleted %s expired files of %s", len(expired), self._route.target.shown)
+            note = "; for a day, `hw rollback` restores them" if self._has_recoverable_files() else ""
+            log.info("deleted %s expired files of %s%s", len(expired), self._route.target.shown, note)
         if damage:
             raise damage
         return sorted(summaries.keys() - expired)
