@@ -71,6 +71,24 @@ def test_key_time_and_condition_filters_combine(platform: Platform) -> None:
     assert [record["value"] for record in records] == [f'{{"n": {n}}}' for n in range(550, 600) if n % 7 in (1, 3)]
 
 
+def test_a_search_by_time_uses_the_time_of_each_record(platform: Platform) -> None:
+    def at(minute: int) -> int:
+        return NOW_MS // 1000 - 86_400 + 60 * minute
+
+    minutes = [*range(540, 720), *range(600, 610)]  # 09:00 to 11:59, and ten late ones
+    with connect(platform.call("POST", "/v1/topics")[1]["bootstrap"]) as client:
+        client.create_topic("late", 1, {})
+        client.producer().append("late", [Record(None, b"%d" % n, timestamp_ms=1000 * at(n)) for n in minutes])
+
+        def found(**query: int) -> list[int]:
+            return [int(record["value"]) for record in platform.get(f"/v1/records/late?{urlencode(query)}")["records"]]
+
+        assert found(since=at(600), until=at(605)) == [*range(600, 605), *range(600, 605)]
+        assert found(since=at(718), until=at(730)) == [718, 719]
+        assert found(until=at(602), limit=4) == [601, 600, 601, 600]
+        client.delete_topic("late")
+
+
 def test_a_search_without_matches_reports_completion(platform: Platform) -> None:
     page = platform.get("/v1/records/plc.raw?key=valve")
     assert (page["records"], page["left"]) == ([], 0)

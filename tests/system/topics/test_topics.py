@@ -190,6 +190,11 @@ def test_records_are_read_until_a_time_or_an_offset(here: Site) -> None:
     assert here.hw(*tail, "--from", "2020-01-01 01:00+00:00", "--until", three).out == "1\n2\n"
     assert here.hw(*tail, "--until", "2", "-n", "1").out == "1\n"
     assert here.hw(*tail, "--until", "2020-01-02 00:00+00:00").out == "0\n1\n2\n3\n"
+    with EmbeddedClient(about(here)["bootstrap"]) as client:
+        client.producer().append("hours", [hours[1]._replace(value=b"late")])
+    assert here.hw(*tail, "--from", "2020-01-01 01:00+00:00", "--until", "2020-01-01 02:00+00:00").out == "1\nlate\n"
+    assert here.hw(*tail, "--from", three).out == "3\n"
+    assert here.hw(*tail, "--until", "2020-01-01 02:00+00:00", "-n", "2").out == "1\nlate\n"
     assert "cannot use --until with --follow" in here.hw(*tail, "--until", three, "-f").err
     here.hw("topic", "rm", "hours", "--yes").good()
 

@@ -136,6 +136,8 @@ def describe(cli: CliContext, name: str) -> None:
 def tail(cli: CliContext, /, name: str, **options: Any) -> None:
     """Print the newest records, or read from an offset or time.
 
+    Times select records by their timestamps. A late record can be anywhere, so the topic is searched to its end.
+
     Records with an older schema version are printed as written. With --group or --converted, they are converted to the
     topic's current schema. A record that a stage of a deployed app has written is shown with its release.
     """

@@ -22,7 +22,7 @@ from headworks.model.scheduling.predicate import parse
 from headworks.operations.platform_zone import zone_of
 from headworks.operations.times import clock
 from headworks.operations.topics.as_read import TopicReader
-from headworks.operations.topics.positions import parse_position
+from headworks.operations.topics.positions import tail_range
 from headworks.operations.topics.record_releases import RecordRelease, RecordReleases
 from headworks.operations.topics.records import (
     WAIT_MS,
@@ -35,9 +35,9 @@ from headworks.operations.topics.records import (
 from headworks.records.conversion import ReadRecords
 from headworks.records.record_fields import RecordFields
 from headworks.stage.dead_letters import DeadLetters
-from headworks.streams.client import dead_letters, group_offsets
+from headworks.streams.client import dead_letters
 from headworks.streams.client.consumer import instance_of_run
-from headworks.streams.client.interface import END, START, KafkaClient
+from headworks.streams.client.interface import START, KafkaClient
 from headworks.streams.client.topic_lookup import partitions_of
 from headworks.streams.log.record_batch import BATCH_BYTES_MAX, Record, header_text
 
@@ -98,30 +98,22 @@ def show_records(
     partitions = [item for item in partitions_of(cluster, name) if choice.partition in (None, item[1])]
     if not partitions:
         raise NotFound(f"cannot find partition {choice.partition} of {name}")
-    test, ends = choice.test, cluster.offsets(partitions, END)
-    if choice.until is not None:
-        before = group_offsets.offsets_at(cluster, name, *parse_position(choice.until, zone))
-        ends = {item: min(end, before[item]) for item, end in ends.items()}
-    if choice.start is not None:
-        time_ms, offset = parse_position(choice.start, zone)
-        starts = {
-            item: at
-            for item, at in group_offsets.offsets_at(cluster, name, time_ms, offset).items()
-            if item in partitions
-        }
-    else:
-        starts = cluster.offsets(partitions, START)
-
+    test = choice.test
+    starts, ends, times_ms = tail_range(cluster, partitions, choice.start, choice.until, zone)
     reader = TopicReader(cli.client(), name, topics_info) if choice.converted else None
 
     def chosen(selected: Iterable[tuple[int, Record]]) -> Iterator[tuple[int, Record]]:
+        selected = (item for item in selected if item[1].timestamp_ms in times_ms)
         if reader is not None:
             selected = reader.convert_all(selected, lambda reason: cli.message(reason, "yellow"))
         return (item for item in selected if test is None or test(*item))
 
     if choice.start is None:
         count = choice.limit or NEWEST
-        read = follow_records(cluster, starts, ends) if test else last_records(cluster, ends, count)
+        if test:
+            read: Iterable[tuple[int, Record]] = follow_records(cluster, starts, ends)
+        else:
+            read = last_records(cluster, ends, count, lambda record: record.timestamp_ms not in times_ms)
         selected: Iterable[tuple[int, Record]] = newest(chosen(read), count)
     else:
         selected = islice(chosen(follow_records(cluster, starts, None if choice.follow else ends)), choice.limit)

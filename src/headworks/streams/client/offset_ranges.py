@@ -7,6 +7,15 @@ from headworks.streams.client.interface import START, KafkaClient, RecordBatch, 
 from headworks.streams.log.record_batch import Record
 from headworks.streams.protocol import error_codes
 
+ALL_TIMESTAMPS = range(-(2**63), 2**63)
+
+
+def timestamps_between(since_ms: int | None, until_ms: int | None) -> range:
+    """The timestamps that a search accepts. Records are not in order of time, so offsets cannot replace this test."""
+    return range(
+        ALL_TIMESTAMPS.start if since_ms is None else since_ms, ALL_TIMESTAMPS.stop if until_ms is None else until_ms
+    )
+
 
 def fetch_retained(
     cluster: KafkaClient,

@@ -161,7 +161,7 @@ async function topicPage(view, name) {
     view.draw();
   };
   const rows = seen.records.map((each) => record(name, each, view.query.key ?? "", view.query.at));
-  const filtered = view.query.key || view.query.where;
+  const filtered = view.query.key || view.query.where || view.query.from === "between";
   const canFollow = !view.query.from && !view.query.at;
   if (!canFollow) seen.following = false;
   const switcher = canFollow && h("button", { type: "button", "aria-pressed": Boolean(seen.following), onclick: () => { seen.following = !seen.following; view.draw(); } }, "Follow");

@@ -29,6 +29,7 @@ class Search(Struct):
 
     ranges: dict[TopicPartition, tuple[int, int]]
     backwards: bool
+    times_ms: range
     test: Test | None = None
     view: Callable[[Record], Record] | None = None  # transforms each record before `test` and the client see it
 
@@ -71,7 +72,8 @@ class Search(Struct):
             if not batches:
                 return
             for batch in batches:
-                for record in batch.records if self.view is None else map(self.view, batch.records):
+                records = (record for record in batch.records if record.timestamp_ms in self.times_ms)
+                for record in records if self.view is None else map(self.view, records):
                     if at <= record.offset < end and (self.test is None or self.test(partition[1], record)):
                         yield record
                 at = max(at, batch.following)

@@ -32,6 +32,7 @@ lazy from headworks.streams.client.connect import connect
 lazy from headworks.streams.client.embedded import EmbeddedClient
 lazy from headworks.streams.client.group_offsets import Lag, records_between
 lazy from headworks.streams.client.interface import COUNT, END, START, KafkaClient, TopicPartition
+lazy from headworks.streams.client.offset_ranges import timestamps_between
 lazy from headworks.streams.declared_readers import is_internal
 lazy from headworks.streams.log.record_batch import Record
 
@@ -173,7 +174,7 @@ async def records(context: ApiContext, http: Http) -> RecordPage:
     """Read a topic's records, newest first, or oldest first with `from=start` or `since`.
 
     `key` is a pattern such as `pump-*`, and `where` a condition such as `value.celsius > 80`. `redacted=1` removes
-    secrets before filtering.
+    secrets before filtering. `since` and `until` apply to each record's timestamp.
     """
     topic, limit = http.path_params["topic"], int(number(http, "limit", 50, RECORDS_MAX))
     test = record_filter(http.query_params.get("key", ""), http.query_params.get("where", ""))
@@ -302,11 +303,10 @@ def _search(client: KafkaClient, topic: str, http: Http) -> Search:
             if topic_partition[1] == number(http, "partition", 0, 2**31)
         ]
     backwards = query.get("from", "end") != "start" and "since" not in query
-    starts, ends = client.offsets(partitions, START), client.offsets(partitions, END)
-    if "since" in query:
-        starts = client.offsets(partitions, int(number(http, "since", 0, TIME_MAX) * 1000))
-    if "until" in query:
-        ends = client.offsets(partitions, int(number(http, "until", TIME_MAX, TIME_MAX) * 1000))
+    since_ms = int(number(http, "since", 0, TIME_MAX) * 1000) if "since" in query else None
+    until_ms = int(number(http, "until", TIME_MAX, TIME_MAX) * 1000) if "until" in query else None
+    starts = client.offsets(partitions, START if since_ms is None else since_ms)
+    ends = client.offsets(partitions, END)  # a late record can follow any newer one
     ranges = {
         topic_partition: (starts[topic_partition], max(starts[topic_partition], ends[topic_partition]))
         for topic_partition in partitions
@@ -318,7 +318,7 @@ def _search(client: KafkaClient, topic: str, http: Http) -> Search:
             ranges[topic_partition] = (
                 (start, max(start, min(at, end))) if backwards else (min(max(at, start), end), end)
             )
-    return Search(ranges, backwards)
+    return Search(ranges, backwards, timestamps_between(since_ms, until_ms))
 
 
 def _cursor(search: Search) -> str:
