@@ -147,6 +147,8 @@ def history_view(response: AlertHistory, display: Display) -> list[str]:
         if omitted := response["total"] - len(episodes):
             lines.append(f"… and {omitted:,} more")
         lines += ["", *_table(("TIMES", "TOTAL", "MOST FREQUENT"), ranking[:RANKED_MAX], display)]
+        if (unranked := response.get("alert_count", 0) - RANKED_MAX) > 0:
+            lines.append(f"… and {unranked:,} more")
     if response["more"]:
         lines.append(PRUNED)
     return lines + _unreachable(response["unreachable"])

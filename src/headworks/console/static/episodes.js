@@ -4,7 +4,7 @@ import { episodeLink, headlineOf, severityBadge, styledHeadline } from "./alerts
 import { now } from "./connection.js";
 import { h, many, measured, short, span, time, when } from "./parts.js";
 
-const LANES_MAX = 10;
+export const LANES_MAX = 10;
 /** @type {Record<string, string>} by the prefix of the ID */
 const STAGE_ALERTS = { stage: "outage of", "stage-warning": "warning of", gateway: "outage of" };
 
@@ -53,8 +53,10 @@ export function alertName({ about, rule, key }) {
 }
 
 /** @param {Episode} episode */
-export function duration({ since_at, resolved_at }) {
-  const seconds = Math.max(0, (resolved_at ?? now()) - since_at);
+export const duration = ({ since_at, resolved_at }) => exactSpan(Math.max(0, (resolved_at ?? now()) - since_at));
+
+/** @param {number} seconds */
+function exactSpan(seconds) {
   const rest = seconds > 60 && seconds < 3600 ? Math.floor(seconds % 60) : 0;
   return rest ? `${span(seconds)} ${rest} s` : span(seconds);
 }
@@ -103,7 +105,7 @@ export function lanes(ranking, episodes, { since, until }, linkOf) {
   /** @param {Episode} episode */
   function bar(episode) {
     const left = percent(episode.since_at);
-    const style = { left: `${left}%`, width: `${percent(episode.resolved_at ?? until) - left}%` };
+    const style = { left: `${left}%`, width: `${percent(episode.resolved_at ?? now()) - left}%` };
     const title = `${when(episode.since_at)} ${headlineOf(episode)}`;
     return h("a", { class: episode.severity, href: episodeLink(episode), style, title, tabindex: -1 });
   }
@@ -116,7 +118,7 @@ export function lanes(ranking, episodes, { since, until }, linkOf) {
       { "data-key": entry.about },
       h("a", { href: linkOf(entry) }, alertName(entry)),
       h("div", { class: "alarm-lane", "aria-hidden": "true" }, bars),
-      h("span", { class: "soft num" }, `${many(entry.count, "time")}, ${span(entry.total_s)}`),
+      h("span", { class: "soft num" }, `${many(entry.count, "time")}, ${exactSpan(entry.total_s)}`),
     );
   }
 

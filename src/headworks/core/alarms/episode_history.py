@@ -9,8 +9,6 @@ from msgspec.structs import replace
 from headworks.model.alarms.episodes import Episode, EpisodeNote, Notified
 from headworks.model.cluster.merged_response import with_node_suffix
 
-RANKED_MAX = 20
-
 
 class AlertSummary(Struct):
     """The subject of an alert, with its latest text."""
@@ -56,7 +54,7 @@ class AlertEpisode(AlertSummary):
 
 
 class AlertFrequency(AlertSummary):
-    """The number of an alert's episodes, and their total duration."""
+    """The number of an alert's episodes, and their total duration within a period."""
 
     count: int = 0
     total_s: float = 0.0
@@ -71,13 +69,16 @@ def _text(episode: Episode) -> str:
     return with_node_suffix(episode.text, episode.node, "") if episode.node else episode.text
 
 
-def rank(episodes: Iterable[Episode], now: float) -> list[AlertFrequency]:
-    """The most frequent alerts among episodes that are ordered newest first. The duration breaks ties."""
+def rank(episodes: Iterable[Episode], since: float, until: float) -> list[AlertFrequency]:
+    """The alerts of episodes that are ordered newest first, by frequency. The time within the period breaks ties.
+
+    An open episode lasts until `until`, so that must not be in the future.
+    """
     frequencies = dict[str, AlertFrequency]()
     for item in episodes:
         if (frequency := frequencies.get(item.about)) is None:
             frequency = AlertFrequency(item.about, _text(item), item.severity, item.rule, item.key, item.node)
             frequencies[item.about] = frequency
         frequency.count += 1
-        frequency.total_s += max(0.0, (item.resolved_at or now) - item.since_at)
-    return sorted(frequencies.values(), key=lambda item: (-item.count, -item.total_s))[:RANKED_MAX]
+        frequency.total_s += max(0.0, min(item.resolved_at or until, until) - max(item.since_at, since))
+    return sorted(frequencies.values(), key=lambda item: (-item.count, -item.total_s))

@@ -137,7 +137,20 @@ def test_silenced_episodes_send_nothing_but_are_in_the_history():
         (None, "valve", True),
         (START + 600, "", True),
     ]
-    assert [(item.key, item.count, item.total_s) for item in rank(episodes, START + 1000)] == [("pump-1", 2, 700)]
+    assert [(item.key, item.count, item.total_s) for item in rank(episodes, 0, START + 1000)] == [("pump-1", 2, 700)]
+
+
+def test_a_ranking_counts_only_the_time_within_its_period():
+    node = Node()
+    node.check(0, HOT)
+    (episode,) = episodes_of(node.events)
+
+    def lasting(about, since_at, resolved_at):
+        return replace(episode, about=about, since_at=since_at, resolved_at=resolved_at)
+
+    episodes = [lasting("open", 1085, None), lasting("inside", 1010, 1063), lasting("earlier", 825, 1005)]
+    ranking = [(item.about, item.total_s) for item in rank(episodes, 1000, 1200)]
+    assert ranking == [("open", 115), ("inside", 53), ("earlier", 5)]
 
 
 def test_the_shared_alert_follows_its_members():

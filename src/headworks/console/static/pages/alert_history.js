@@ -4,7 +4,7 @@ import { report } from "../actions.js";
 import { alertTabs } from "../alerts.js";
 import { now } from "../connection.js";
 import { saveCsv } from "../csv.js";
-import { episodeList, lanes } from "../episodes.js";
+import { episodeList, LANES_MAX, lanes } from "../episodes.js";
 import { chips, command, count, h, head, many, nothing, pager, panel, searchField, short, when } from "../parts.js";
 import { timeField } from "../times.js";
 import { escapeGlob } from "../trends/state.js";
@@ -96,7 +96,8 @@ export async function page(view) {
   const period = periodOf(view.query);
   const filters = filtersOf(view.query, period);
   const offset = Math.max(0, Number(view.query.offset) || 0);
-  const { episodes, ranking, total, more, unreachable } = await view.get(`v1/alerts/history?${filters}&limit=${DRAWN}`);
+  const history = await view.get(`v1/alerts/history?${filters}&limit=${DRAWN}`);
+  const { episodes, ranking, total, more, unreachable, alert_count } = history;
   let listed = episodes.slice(offset, offset + LISTED);
   if (offset + LISTED > DRAWN) {
     listed = (await view.get(`v1/alerts/history?${filters}&offset=${offset}&limit=${LISTED}`)).episodes;
@@ -114,7 +115,11 @@ export async function page(view) {
   if (!total) return [...top, h("section", { class: "panel" }, nothing("No alerts in this period."))];
   const linkOf = (/** @type {{ about: string }} */ { about }) =>
     `#/history?${new URLSearchParams({ ...view.query, about, filter: "", offset: "" })}`;
-  const partial = total > DRAWN && h("span", { class: "soft small" }, `Bars show the newest ${count(DRAWN)} episodes.`);
+  const omissions = [
+    alert_count > LANES_MAX && `The top ${LANES_MAX} of ${count(alert_count)} alerts.`,
+    total > DRAWN && `Bars show the newest ${count(DRAWN)} episodes.`,
+  ].filter(Boolean);
+  const partial = omissions.length > 0 && h("span", { class: "soft small" }, omissions.join(" "));
   const tools = h("div", { class: "tools" }, command("hw alert history"), exportButton(view, filters));
   return [
     ...top,

@@ -26,18 +26,23 @@ from headworks.system.api.request_body import number
 PATH = "/v1/alerts/history"
 PERIOD_S = 7 * 86400.0
 LIMIT = 100
+RANKED_MAX = 20
 SELECTORS_MAX = 20
 FILTERS = ("pattern", "label", "severity", "redacted")
 NUMBERS = ("since", "until", "limit", "offset")
 
 
 class AlertHistory(msgspec.Struct):
-    """Response of GET /v1/alerts/history: the newest of `total` episodes. `more`: some of the period were deleted."""
+    """Response of GET /v1/alerts/history: the newest of `total` episodes, and the most frequent of their alerts.
+
+    `alert_count` is the number of all those alerts. `more`: some episodes of the period were deleted.
+    """
 
     episodes: list[AlertEpisode]
     ranking: list[AlertFrequency]
     total: int
     more: bool
+    alert_count: int = 0
     unreachable: list[Unreachable] = []
     schema: str = "hw.alerts.history/1"
 
@@ -90,7 +95,9 @@ async def _history(context: ApiContext, http: Http, default_limit: int) -> Alert
         visible = (visible_episode(item, redactor) for item in known if item.overlaps(since, until))
         selected = sorted(filter(is_selected, visible), key=lambda item: (-item.since_at, -item.serial))
         episodes = list(map(episode_shape, selected[offset:end]))
-        return AlertHistory(episodes, rank(selected, now), len(selected), more=since < log.marks.pruned_at)
+        ranking = rank(selected, since, min(until, now))
+        is_pruned = since < log.marks.pruned_at
+        return AlertHistory(episodes, ranking[:RANKED_MAX], len(selected), more=is_pruned, alert_count=len(ranking))
 
     history = await asyncio.to_thread(select)
     history.unreachable = unreachable_nodes(context, errors)
