@@ -111,7 +111,7 @@ class Export(NamedTuple):
 
 
 def checked(request: ExportRequest, platform: PlatformSpec, limits: Limits, now: float) -> Export:
-    """The range grows to whole intervals, and ends with the one that is in progress. Raises Refused."""
+    """The range cuts its first and last interval short, and ends with the one that is in progress. Raises Refused."""
     try:
         calendar = Calendar(parse_zone(request.zone or platform.zone), platform.shifts)
     except ValueError as error:
@@ -119,13 +119,16 @@ def checked(request: ExportRequest, platform: PlatformSpec, limits: Limits, now:
     method = _method(request)
     if request.start is None and request.last is None:
         raise Refused(f"{FAILURE}: the range has no start", hint="add `from`, such as 24h, or `last`, such as day")
-    span = span_of(_typed(request.start), _typed(request.until), request.last, calendar, now)
-    if not (span := range(span.start, min(span.stop, round(now * 1000) + 1))):
+    requested = span_of(_typed(request.start), _typed(request.until), request.last, calendar, now)
+    if not (span := range(requested.start, min(requested.stop, round(now * 1000) + 1))):
         raise Refused(f"{FAILURE}: the range is in the future")
     signals = [_as_stored(signal, platform) for signal in request.signals]
     if request.every is None:
         return Export(signals, calendar, span, "", None, method, limits)
     edges_ms = _edges(request.every, span, calendar, limits, len(signals))
+    if edges_ms[0] <= requested.start:  # otherwise these are the shifts of whole days, as in a report
+        edges_ms[0] = requested.start
+        edges_ms[-1] = min(edges_ms[-1], requested.stop)
     return Export(signals, calendar, range(edges_ms[0], edges_ms[-1]), request.every, edges_ms, method, limits)
 
 

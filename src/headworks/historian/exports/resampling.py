@@ -42,7 +42,7 @@ def resampler_for(method: Method, edges_ms: Sequence[int], signal_type: str, num
 
 def summary_width_ms(edges_ms: Iterable[int]) -> int | None:
     """The width of summaries whose runs cross none of these edges."""
-    divisor_ms = reduce(gcd, edges_ms)
+    divisor_ms = reduce(gcd, edges_ms, 0)
     return next((width_ms for width_ms in (COARSE_MS, FINE_MS) if divisor_ms % width_ms == 0), None)
 
 

@@ -129,7 +129,7 @@ class _Attempt:
         self._texts = _Texts()
         self._summary_width_ms = None
         if export.edges_ms is not None and export.method != "interpolate":
-            self._summary_width_ms = summary_width_ms(export.edges_ms)
+            self._summary_width_ms = summary_width_ms(export.edges_ms[1:-1])  # the reader cuts at the outer ones
         self._warnings = list[str]()
         self._coverage = array("d", [1.0]) * len(export.edges_ms[1:] if export.edges_ms else ())  # of the worst signal
         self.columns = dict[int, Column]()

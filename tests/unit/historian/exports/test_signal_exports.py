@@ -66,6 +66,13 @@ def test_an_interpolated_value_does_not_depend_on_the_end_of_the_range():
     assert minutes(history, "interpolate", 3) == [0, 1, 2]
 
 
+@pytest.mark.parametrize(("method", "expected"), [("max", 30), ("min", 20), ("mean", 24), ("last", 30)])
+def test_an_interval_has_only_the_values_of_the_range(method, expected):
+    history = history_of(a={0: 99, 300: 1, 840: 20, 1440: 30, 1800: 98, 2400: 2})
+    rows = history.rows([A], START + 15 * MINUTE, START + 30 * MINUTE, every="1h", method=method)
+    assert list(rows) == [(START + 15 * MINUTE, expected)]
+
+
 def test_booleans_are_shares_and_texts_are_the_longest():
     switch, mode = history_of(a={0: False, 45: True}), history_of(a={0: "auto", 20: "off", 50: "auto", 55: "manual"})
     assert [minutes(switch, method, 1) for method in ("mean", "max", "interpolate")] == [[0.25], [1], [0]]
@@ -84,7 +91,9 @@ def test_summaries_change_no_result(monkeypatch, seed):
         return [
             -1 if value is None else value
             for every, method, zone in requests
-            for _, value in history.rows([A], START, START + DAY, every=every, method=method, zone=zone)
+            for _, value in history.rows(
+                [A], START + 7 * MINUTE, START + DAY - 1234, every=every, method=method, zone=zone
+            )
         ]
 
     with monkeypatch.context() as patched:
@@ -111,14 +120,15 @@ def test_raw_rows_have_each_change_of_any_signal(monkeypatch):
 @pytest.mark.parametrize(
     ("start", "until", "every", "hours"),
     [
-        ("2026-03-28 12:00", "2026-03-30", "day", [24, 23]),
+        ("2026-03-28 12:00", "2026-03-30", "day", [12, 23]),
         ("2026-10-25", "2026-10-26", "1d", [25]),
         ("2026-10-25", "2026-10-26", "8h", [9, 8, 8]),
         ("2026-10-25", "2026-10-26", "1h", [1] * 25),
-        ("2026-10-24 23:00", "2026-10-25 07:00", "shift", [9, 8]),
-        ("2026-02-10", "2026-04-02", "month", [672, 743, 720]),
+        ("2026-10-24 23:00", "2026-10-25 07:00", "shift", [8, 1]),
+        ("2026-10-20", "2026-10-21", "shift", [8, 8, 8]),
+        ("2026-02-10", "2026-04-02", "month", [456, 743, 24]),
         ("2026-03-03", "2026-11-01", "15m", [0.25] * (243 * 96)),
-        ("2026-03-03 00:00:07", "2026-03-03 00:00:21", "10s", [1 / 360] * 3),
+        ("2026-03-03 00:00:07", "2026-03-03 00:00:21", "10s", [3 / 3600, 10 / 3600, 1 / 3600]),
     ],
     ids=lambda value: "" if isinstance(value, list) else value,
 )
@@ -131,7 +141,7 @@ def test_relative_ranges_and_other_zones():
     history = history_of(a={0: 1})
     assert history.export([A], {"last": "day", "zone": "UTC"})[0].period.start == local("2026-12-30 01:00")
     export, result = history.export([A], {"from": "2h", "until": "tomorrow", "every": "1h", "zone": "Asia/Kolkata"})
-    assert list(result.times_ms) == [NOW - 150 * MINUTE, NOW - 90 * MINUTE, NOW - 30 * MINUTE]
+    assert list(result.times_ms) == [NOW - 120 * MINUTE, NOW - 90 * MINUTE, NOW - 30 * MINUTE]
     assert export.period.stop == NOW + 30 * MINUTE
 
 
