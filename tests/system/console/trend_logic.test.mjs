@@ -2,10 +2,19 @@
 
 import assert from "node:assert/strict";
 import test from "node:test";
-import { durationText, rangeText, shifted, timeTicks } from "./trends/calendar.js";
+import { durationText, earlierRange, rangeText, shifted, timeTicks } from "./trends/calendar.js";
 import { lanesOf, namesOf, parseState, queryOf } from "./trends/state.js";
 import { stateColours } from "./trends/state_colours.js";
-import { arrange, earlierLine, moved, outline, presumptionText, readAt, valueScale } from "./trends/traces.js";
+import {
+  arrange,
+  earlierLine,
+  inheritedExtreme,
+  moved,
+  outline,
+  presumptionText,
+  readAt,
+  valueScale,
+} from "./trends/traces.js";
 
 const at = (text) => Date.parse(text) / 1000;
 const berlin = (time) => (time >= at("2026-03-29T01:00Z") && time < at("2026-10-25T01:00Z") ? 7200 : 3600);
@@ -22,7 +31,7 @@ test("an earlier period has the same local time", () => {
 test("an overlay stays in order across a repeated hour", () => {
   const times = ["00:30", "00:50", "01:10", "02:10"].map((clock) => at(`2026-10-25T${clock}Z`));
   const points = times.map((time) => point(time, 1));
-  const result = moved(course("line", points), (time) => shifted(time, "day", 1, berlin)).points.map(([time]) => time);
+  const result = moved(course("steps", points), (time) => shifted(time, "day", 1, berlin)).points.map(([time]) => time);
   assert.deepEqual(result, result.toSorted());
   assert.equal(result[3], at("2026-10-26T03:10+01:00"));
 });
@@ -67,8 +76,7 @@ test("steps hold a value until the next one, a gap or the end", () => {
   const points = [point(0, 1), point(10, 2), point(20, null), point(50, 3)];
   const text = (draw, range = [0, 100]) => outline(course(draw, points), range).map((line) => line.join(" "));
   assert.deepEqual(text("steps"), ["0,1 10,1 10,2 20,2", "50,3 100,3"]);
-  assert.deepEqual(text("line"), ["0,1 10,2 20,2", "50,3 100,3"]);
-  assert.deepEqual(text("records"), ["0,1 10,2", "50,3"]);
+  assert.deepEqual(text("records"), ["0,1 10,1 10,2", "50,3"]);
   assert.deepEqual(text("steps", [60, 70]), ["50,3 100,3"]);
 });
 
@@ -113,7 +121,7 @@ test("a state keeps its colour, and differs from the others of its band", () => 
 test("only a distant counter's earlier period is moved to the same start", () => {
   const line = (values) =>
     course(
-      "line",
+      "steps",
       values.map((value, time) => point(time, value)),
     );
   const drawn = (current, before) =>
@@ -122,4 +130,28 @@ test("only a distant counter's earlier period is moved to the same start", () =>
   assert.deepEqual(drawn([5000, 5004, 5003], [100, 110]), [100, 110]);
   assert.deepEqual(drawn([110, 120], [100, 110]), [100, 110]);
   assert.deepEqual(drawn([200, 200], [100, 100]), [100, 100]);
+});
+
+test("today so far is compared with the same hours of yesterday", () => {
+  const today = [at("2026-06-10T00:00+02:00"), at("2026-06-11T00:00+02:00")];
+  const yesterday = today[0] - 86400;
+  assert.deepEqual(earlierRange(today, today[0] + 45000, "day", berlin), [yesterday, yesterday + 45000]);
+  assert.deepEqual(earlierRange(today, today[1] + 5, "day", berlin), [yesterday, today[0]]);
+  assert.equal(earlierRange(today, today[0] - 5, "day", berlin), null);
+});
+
+test("the line, the cursor and the minimum agree on a value from before the range", () => {
+  const held = course("steps", [point(0, 0), point(60, 240)], { start: [-30, 0] });
+  assert.equal(outline(held, [0, 100])[0].join(" "), "0,0 60,0 60,240 100,240");
+  assert.equal(readAt(held, 30).text, "0");
+  assert.equal(inheritedExtreme(held), "minimum");
+  assert.equal(inheritedExtreme({ ...held, points: [...held.points, point(70, 0)] }), "");
+  assert.equal(inheritedExtreme({ ...held, start: null }), "");
+});
+
+test("the cursor marks uncertain values, also in an earlier period", () => {
+  const doubtful = course("steps", [point(0, 1), point(10, 2), point(20, 3)], { uncertain: [[10, 20]] });
+  const texts = [5, 15, 25].map((time) => readAt(doubtful, time).text);
+  assert.deepEqual(texts, ["1", "2 (uncertain)", "3"]);
+  assert.deepEqual(moved(doubtful, (time) => time + 5).uncertain, [[15, 25]]);
 });

@@ -93,6 +93,8 @@ class _Trace:
         self._points = list[list[Any]]()  # the time in seconds, and the lowest, highest and last value
         self._interval_end_ms = -NEVER_MS  # of the last point
         self._gaps = list[tuple[int, int, Reason]]()
+        self._uncertain = list[tuple[int, int]]()  # the times of uncertain values
+        self._uncertain_count = 0
         self._reached_ms = self._start_ms  # all earlier time is booked
         self._valid_until_ms: int | None = None  # the end of the line, unless it continues
         self._calm_until_ms, self._gap_ms_max = -NEVER_MS, 0  # see `SignalValidity.calm_after`
@@ -117,7 +119,7 @@ class _Trace:
     def _continue(self, last: Any, run: SignalRun) -> bool:
         """A shortcut for the usual case, in which a number follows another one in time."""
         first_ms, last_ms, value = run.first_ms, run.last_ms, run.last
-        if first_ms - last.last_ms > self._gap_ms_max or isnan(value):
+        if first_ms - last.last_ms > self._gap_ms_max or isnan(value) or run.is_uncertain or last.is_uncertain:
             return False
         self._count += run.count
         self._held_ms += last_ms - last.last_ms
@@ -133,6 +135,9 @@ class _Trace:
         if not self._is_good(run):
             return
         self._show(run.first_ms, run.last_ms, run.low, run.high, run.last)
+        if run.is_uncertain:
+            self._uncertain_count += run.count
+            self._mark_uncertain(run.first_ms, run.last_ms)
         if run.first_ms < self._end_ms:
             self._cover(run.first_ms, run.last_ms, run.integral, run, is_constant=not run.low < run.high)
             if not self._validity.lost_ms(run.last_ms, run.last_ms + 1):
@@ -150,8 +155,20 @@ class _Trace:
                 self._start, self._interval_end_ms = (last.last_ms / 1000, self._value(last)), start_ms
             self._cover(start_ms, end_ms, last.last * (end_ms - start_ms), last, is_constant=True)
             self._valid_until_ms = end_ms
+            if last.is_uncertain:
+                self._uncertain_count = self._uncertain_count or 1  # the reading before the period
+                self._mark_uncertain(start_ms, end_ms)
         if not (is_good and next_ms >= self._end_ms and self._awaits_news()):
             self._miss(min(next_ms, self._end_ms), last, is_good=is_good)
+
+    def _mark_uncertain(self, start_ms: int, end_ms: int) -> None:
+        """Times that touch, or begin in one interval, are joined."""
+        if self._uncertain:
+            earlier_ms, earlier_end_ms = self._uncertain[-1]
+            if earlier_end_ms == start_ms or earlier_ms // self._width_ms == start_ms // self._width_ms:
+                self._uncertain[-1] = earlier_ms, end_ms
+                return
+        self._uncertain.append((start_ms, end_ms))
 
     def _awaits_news(self) -> bool:
         """Its source is collecting, but has not confirmed the last seconds yet."""
@@ -220,9 +237,6 @@ class _Trace:
         if last and is_valid and self.bands is not None:
             self.bands.extend(end_ms)
         kind = timeline.timing_at(last.last_ms if last else end_ms).kind
-        has_steps = kind == "on_change" or any(
-            t.kind == "on_change" for t in timeline.timings_within(self._reader.period)
-        )
         bands = self.bands if content in (Content.TEXT, Content.BOOLEAN) else None
         has_last = last is not None and (self._count > 0 or self._held_ms > 0)
         value = self._value(last) if last and self._is_good(last) else None
@@ -230,10 +244,11 @@ class _Trace:
             "type": content.type_name,
             "kind": kind,
             "is_presumed": self._is_presumed or (kind == "unknown" and self._held_ms > 0),
-            "draw": "bands" if bands else ("steps" if has_steps else "line"),
+            "draw": "bands" if bands else "steps",
             "points": self._points,
             "bands": bands.finish() if bands else [],
             "gaps": [(start / 1000, end / 1000, reason) for start, end, reason in self._gaps],
+            "uncertain": [(start / 1000, end / 1000) for start, end in self._uncertain],
             "start": self._start,
             "first_at": None if self._first_ms is None else self._first_ms / 1000,
             "last": (last.last_ms / 1000, value) if last and has_last else None,
@@ -250,5 +265,6 @@ class _Trace:
             "max": high if valid else None,
             "mean": self._integral / self._held_ms if self._held_ms and valid else None,
             "coverage": (self._held_ms - self._lost_ms) / max(1, self._end_ms - self._start_ms),
+            "uncertain": self._uncertain_count,
             "states": bands.durations() if bands else [],
         }

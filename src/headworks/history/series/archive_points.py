@@ -9,7 +9,14 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from headworks.history.files.invalid_rows import has_invalid, has_quality, is_retained, is_void, trace_columns
+from headworks.history.files.invalid_rows import (
+    has_invalid,
+    has_quality,
+    is_retained,
+    is_uncertain,
+    is_void,
+    trace_columns,
+)
 from headworks.history.files.parquet_columns import odd_columns
 from headworks.history.files.series_keys import origin_of, record_key, series_keys
 from headworks.history.series.documents import MISSING, column_at, decode_nested
@@ -105,27 +112,37 @@ class _Columns:
     def _numbers(self, name: str, column: pa.ChunkedArray) -> Iterator[tuple[str, Points]]:
         series, times, numbers = self._series, self._times, column.cast(pa.float64(), safe=False)
         is_usable, has_field = pc.is_finite(numbers), column.is_valid()
+        uncertain = is_uncertain(self._rows, {name.lower()})
         if self._has_bad or not pc.all(is_usable).as_py():
             numbers = pc.if_else(pc.and_not(is_usable, self._is_void), numbers, nan)
         if numbers.null_count:
             has_field = pc.or_(has_field, has_invalid(self._rows, {name.lower()}))
             is_kept = pc.or_(has_field, self._is_bad)
-            series, times, has_field = (item.filter(is_kept) for item in (series, times, has_field))
+            columns = series, times, has_field, uncertain
+            series, times, has_field, uncertain = (item.filter(is_kept) for item in columns)
             numbers = numbers.filter(is_kept).fill_null(nan)
         times_ms, values = _array("q", times), _array("d", numbers)
+        flags = _flags(uncertain)
         for key, start, end in _stretches(series):
             own, content = values[start:end], Content.BOOLEAN if column.type == pa.bool_() else Content.NUMBER
             if all(map(isnan, own)):
                 content = Content.INVALID if pc.any(has_field[start:end]).as_py() else Content.NOTHING
-            yield key, Points(times_ms[start:end], own, None, content)
+            yield key, Points(times_ms[start:end], own, None, content, flags[start:end])
 
     def _objects(self, name: str, values: list[Any]) -> Iterator[tuple[str, Points]]:
         masks = self._is_bad, self._is_void, has_invalid(self._rows, {name.lower()})
         judged = list(map(_judged, values, *(mask.to_pylist() for mask in masks)))
         times_ms = _array("q", self._times)
+        flags = _flags(is_uncertain(self._rows, {name.lower()}))
         for key, start, end in _stretches(self._series):
             if rows := [row for row in range(start, end) if judged[row] is not None]:
-                yield key, points_of(map(times_ms.__getitem__, rows), list(map(judged.__getitem__, rows)))
+                own = points_of(map(times_ms.__getitem__, rows), list(map(judged.__getitem__, rows)))
+                yield key, own._replace(uncertain=flags and bytes(map(flags.__getitem__, rows)))
+
+
+def _flags(mask: pa.Array | pa.ChunkedArray) -> bytes:
+    """As in `Points.uncertain`."""
+    return _array("B", mask.fill_null(False).cast(pa.uint8())).tobytes() if pc.any(mask).as_py() else b""
 
 
 def _judged(value: Any, is_bad: bool, is_void: bool, is_invalid: bool) -> Any:

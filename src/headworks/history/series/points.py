@@ -67,12 +67,16 @@ class Wanted(NamedTuple):
 
 
 class Points(NamedTuple):
-    """Sorted by time, and then by arrival. A value is NaN if the reading is invalid, or has an entry in `texts`."""
+    """Sorted by time, and then by arrival. A value is NaN if the reading is invalid, or has an entry in `texts`.
+
+    `uncertain` has a 1 for each uncertain reading, or is empty.
+    """
 
     times_ms: array[int]
     values: array[float]
     texts: list[str | None] | None = None
     content: Content = Content.NOTHING
+    uncertain: bytes = b""
 
     def part(self, start: int, end: int) -> Points:
         """The readings at these positions."""
@@ -80,9 +84,8 @@ class Points(NamedTuple):
             return self
         if max(0, start) >= end:
             return NO_POINTS
-        return Points(
-            self.times_ms[start:end], self.values[start:end], self.texts and self.texts[start:end], self.content
-        )
+        texts = self.texts and self.texts[start:end]
+        return Points(self.times_ms[start:end], self.values[start:end], texts, self.content, self.uncertain[start:end])
 
     def within(self, period: range) -> Points:
         """The readings of a period."""
@@ -140,11 +143,15 @@ def joined(parts: Iterable[Points]) -> Points:
         values += part.values
     if any(part.texts for part in filled):
         texts = list(chain.from_iterable(part.texts or [None] * len(part.values) for part in filled))
+    uncertain = b""
+    if any(part.uncertain for part in filled):
+        uncertain = b"".join(part.uncertain or bytes(len(part.values)) for part in filled)
     if any(later.times_ms[0] < earlier.times_ms[-1] for earlier, later in pairwise(filled)):
         order = sorted(range(len(times_ms)), key=times_ms.__getitem__)
         times_ms, values = array("q", map(times_ms.__getitem__, order)), array("d", map(values.__getitem__, order))
         texts = texts and list(map(texts.__getitem__, order))
-    return Points(times_ms, values, texts, max(part.content for part in filled))
+        uncertain = uncertain and bytes(map(uncertain.__getitem__, order))
+    return Points(times_ms, values, texts, max(part.content for part in filled), uncertain)
 
 
 class PointsCache:

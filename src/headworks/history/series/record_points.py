@@ -11,12 +11,13 @@ from headworks.history.series.points import FOREIGN, Points, Rules, Signal, Want
 from headworks.model.cluster.origin import NODE_HEADER
 from headworks.model.signals.validity import (
     INVALID_HEADER,
+    UNCERTAIN_HEADER,
     declared_quality,
     invalid_fields,
     quality_named,
     voids_values,
 )
-from headworks.records.doubtful_readings import has_doubt, inherited_quality, is_rated
+from headworks.records.doubtful_readings import has_doubt, inherited_quality, is_rated, rating_of
 from headworks.records.event_order import RETAINED
 from headworks.records.sql.rows import plain_value
 from headworks.records.typed_records import raw_types
@@ -47,17 +48,24 @@ def record_points(records: Sequence[Fields], wanted: Wanted, rules: Rules) -> di
             _bare(record) if item is MISSING else item for record, item in zip(records, documents, strict=True)
         ]
     may_be_bad = any(map(inherited_quality, all_headers)) or has_doubt(values)
+    may_be_uncertain = may_be_bad or any(UNCERTAIN_HEADER in dict(headers) for headers in all_headers)
+    ratings = [rating_of(Record(*record)) for record in records] if may_be_uncertain else []
     rows_of_series = _rows_of_series(records, rules)
     points = dict[Signal, Points]()
     for field in wanted.fields:
         column = _column(documents, field)
         if may_be_bad or None in column:
             column = [_judged(*row, field, rules) for row in zip(records, documents, column, strict=True)]
+        name = field.casefold()
+        uncertain = bytes(rating.quality == "uncertain" or name in rating.uncertain for rating in ratings)
         is_sparse = MISSING in column
         for (key, node), own_rows in rows_of_series.items():
             if rows := [row for row in own_rows if column[row] is not MISSING] if is_sparse else own_rows:
                 own_values = list(map(column.__getitem__, rows))
-                points[Signal(key, field, node)] = points_of(map(times_ms.__getitem__, rows), own_values)
+                own = points_of(map(times_ms.__getitem__, rows), own_values)
+                points[Signal(key, field, node)] = own._replace(
+                    uncertain=uncertain and bytes(map(uncertain.__getitem__, rows))
+                )
     return points
 
 

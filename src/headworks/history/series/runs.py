@@ -1,8 +1,9 @@
 """Reduces the readings of a signal to runs. Pure.
 
-A run has consecutive readings of one interval that are all numbers, all invalid, or all the same text. It is *plain* if
-each reading is valid until the next, so that its totals need no further decision. That depends on the timeline of the
-signal, which can change after a summary is stored. So `segments.py` tests it for each request.
+A run has consecutive readings of one interval that are all numbers, all invalid, or all the same text. Either all or
+none are uncertain. It is *plain* if each reading is valid until the next, so that its totals need no further decision.
+That depends on the timeline of the signal, which can change after a summary is stored. So `segments.py` tests it for
+each request.
 """
 
 from bisect import bisect_left
@@ -30,6 +31,7 @@ class SignalRun(msgspec.Struct, array_like=True, gc=False):
     high: float
     last: float
     integral: float
+    is_uncertain: bool
     text: str | None = None
 
     @property
@@ -50,7 +52,7 @@ def runs_of(points: Points, width_ms: int, cuts: Iterable[int] = (), gap_ms_max:
 
     Without a limit, it begins after a few unusual gaps, which makes it likelier to be plain.
     """
-    times_ms, values, texts, content = points
+    times_ms, values, texts, content, uncertain = points
     if not times_ms:
         return Runs()
     gaps_ms = list(map(sub, islice(times_ms, 1, None), times_ms))
@@ -59,11 +61,13 @@ def runs_of(points: Points, width_ms: int, cuts: Iterable[int] = (), gap_ms_max:
     for start, end in pairwise(sorted({0, *starts, len(times_ms)})):
         last, own_gaps_ms = values[end - 1], gaps_ms[start : end - 1]
         extent = times_ms[start], times_ms[end - 1], end - start, max(own_gaps_ms, default=0)
+        is_uncertain = bool(uncertain and uncertain[start])
         if isnan(last):
-            runs.append(SignalRun(*extent, nan, nan, nan, nan, texts[start] if texts else None))
+            runs.append(SignalRun(*extent, nan, nan, nan, nan, is_uncertain, texts[start] if texts else None))
         else:
             own = values[start:end].tolist()
-            runs.append(SignalRun(*extent, min(own), max(own), last, sum(map(mul, own, own_gaps_ms), 0.0)))
+            integral = sum(map(mul, own, own_gaps_ms), 0.0)
+            runs.append(SignalRun(*extent, min(own), max(own), last, integral, is_uncertain))
     return Runs(runs, content)
 
 
@@ -76,6 +80,7 @@ def _interval_starts(times_ms: Sequence[int], width_ms: int) -> Iterator[int]:
 
 def _changes(points: Points) -> Iterator[int]:
     """The positions at which the validity or the text changes, and those of a boolean that rarely does."""
+    yield from _differences(points.uncertain)
     if points.texts:
         yield from _differences(points.texts)
     if isnan(sum(points.values)):

@@ -13,7 +13,7 @@ from headworks.history.files.file_names import DAY_MS
 from headworks.history.series.points import Content, Points, Signal, joined
 
 MEMORY_BYTES_MAX = 32 << 20
-_decode = msgspec.msgpack.Decoder(tuple[bytes, bytes, list[str | None] | None, Content]).decode
+_decode = msgspec.msgpack.Decoder(tuple[bytes, bytes, list[str | None] | None, Content, bytes]).decode
 
 
 class _Spilled(NamedTuple):
@@ -71,8 +71,8 @@ class Spool:
             return part
         assert self._file is not None
         self._file.seek(part.offset)
-        times_ms, values, texts, content = _decode(self._file.read(part.size_bytes))
-        return Points(array("q", times_ms), array("d", values), texts, content)
+        times_ms, values, texts, content, uncertain = _decode(self._file.read(part.size_bytes))
+        return Points(array("q", times_ms), array("d", values), texts, content, uncertain)
 
 
 def _by_day(points: Points) -> Iterator[tuple[int, Points]]:

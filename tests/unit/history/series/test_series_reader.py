@@ -147,7 +147,8 @@ def test_a_conveyor_that_ran_all_day_has_a_band(history, has_archive):
     start, stop, resumed, end = (at(day) / 1000 for day in (5, 5.5, 5.75, 6))
     assert (series["draw"], series["bands"]) == ("bands", [(start, stop, True, 1), (resumed, end, True, 1)])
     assert (series["gaps"], series["start"]) == ([(stop, resumed, "uncollected")], (at(1.1) / 1000, 1))
-    assert series["stats"] == {"min": 1, "max": 1, "mean": 1, "coverage": 0.75, "states": [(True, 0.75 * 86_400)]}
+    states = [(True, 0.75 * 86_400)]
+    assert series["stats"] == {"min": 1, "max": 1, "mean": 1, "coverage": 0.75, "uncertain": 0, "states": states}
 
 
 def test_each_gap_has_its_reason(history):
@@ -164,7 +165,7 @@ def test_each_gap_has_its_reason(history):
     ]  # fmt: skip
     points = [(hours(time_s), last) for time_s, _, _, last in series["points"]]
     assert points == [(1, 1), (2, 2), (3, None), (4, 4), (6.25, None), (10, 10)]
-    assert (series["type"], series["draw"], series["is_valid"]) == ("number", "line", True)
+    assert (series["type"], series["draw"], series["is_valid"]) == ("number", "steps", True)
 
 
 @pytest.mark.parametrize("is_archived", [False, True])

@@ -162,3 +162,18 @@ export function durationText(seconds) {
   }
   return parts.join(" ");
 }
+
+/**
+ * The elapsed part of a range, a day, week or year earlier. Null if the range is in the future.
+ * @param {Range} range
+ * @param {number} now
+ * @param {string} period
+ * @param {Zone} zone
+ * @returns {Range | null}
+ */
+export function earlierRange([from, to], now, period, zone) {
+  const elapsedS = Math.min(to, now) - from;
+  if (elapsedS <= 0) return null;
+  const [since, end] = [from, from + elapsedS].map((at) => shifted(at, period, -1, zone));
+  return [since, end > since ? end : since + elapsedS]; // within a repeated hour or day
+}

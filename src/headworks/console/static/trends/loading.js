@@ -3,7 +3,7 @@
 import { Fault, loadChart, now } from "../connection.js";
 import { allRules, isSameField, loadRules, ruleName } from "../thresholds.js";
 import { platformAheadOf } from "../zone.js";
-import { shifted } from "./calendar.js";
+import { earlierRange, shifted } from "./calendar.js";
 import { NO_MARKS } from "./marks.js";
 import { moved } from "./traces.js";
 
@@ -59,7 +59,7 @@ export async function loadHistory(view, request, isWanted = () => true) {
 }
 
 /**
- * Like `loadHistory`, and each series also gets the day, week or year before as `earlier`.
+ * Like `loadHistory`, and each series also gets the same elapsed time of the day, week or year before as `earlier`.
  * @param {View} view
  * @param {object} request
  * @param {string} overlay
@@ -69,8 +69,9 @@ export async function loadHistory(view, request, isWanted = () => true) {
 export async function loadCompared(view, request, overlay, isWanted) {
   const history = await loadHistory(view, request, isWanted);
   if (!overlay || !history.series.length) return history;
-  const [since, end] = history.range.map((at) => shifted(at, overlay, -1, platformAheadOf));
-  const until = end > since ? end : since + history.range[1] - history.range[0]; // within a repeated hour or day
+  const range = earlierRange(history.range, history.series[0].end, overlay, platformAheadOf);
+  if (!range) return history;
+  const [since, until] = range;
   const before = await loadHistory(view, { ...request, last_s: undefined, since, until }, isWanted);
   /** @param {Series} series */
   const identity = ({ topic, name, field, node }) => JSON.stringify([topic, name, field, node]);

@@ -1,6 +1,7 @@
 // Alarms and notes on a chart. They are elements above the canvas, so that each can be a link or have a tooltip.
 
 import { episodeLink, headlineOf } from "../alerts.js";
+import { now } from "../connection.js";
 import { h, when } from "../parts.js";
 
 const SPANS_MAX = 200; // per lane
@@ -36,6 +37,14 @@ export function placeOf(since, until, [from, to]) {
 }
 
 /**
+ * An open alarm lasts until now.
+ * @param {Episode} episode
+ * @param {Range} range
+ */
+const placeOfEpisode = ({ since_at, resolved_at }, range) =>
+  placeOf(since_at, resolved_at ?? Math.max(since_at, now()), range);
+
+/**
  * An alarm shades the lanes of its field. If the chart has none, it is marked above the first lane of its device.
  * @param {Episode} episode
  * @param {Lane[]} lanes
@@ -58,7 +67,7 @@ function lanesFor({ key, record_key, node, field }, lanes) {
  * @param {boolean} isShaded
  */
 function alarmSpan(episode, range, isShaded) {
-  const style = placeOf(episode.since_at, episode.resolved_at ?? Infinity, range);
+  const style = placeOfEpisode(episode, range);
   const label = headlineOf(episode);
   const link = h("a", { href: episodeLink(episode), title: label, "aria-label": label });
   return h("div", { class: `span ${episode.severity}${isShaded ? " shaded" : ""}`, style }, link);
@@ -72,7 +81,7 @@ function alarmSpan(episode, range, isShaded) {
  */
 export function alarmSpans(episodes, lanes, range) {
   const placed = episodes
-    .filter(({ since_at, resolved_at }) => placeOf(since_at, resolved_at ?? Infinity, range))
+    .filter((episode) => placeOfEpisode(episode, range))
     .map((episode) => ({ episode, ...lanesFor(episode, lanes) }));
   return lanes.map((lane) =>
     placed

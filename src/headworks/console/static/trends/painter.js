@@ -247,6 +247,7 @@ export class Painter {
    * @param {Trace[]} traces
    */
   gaps(traces) {
+    this.uncertainTimes(traces);
     const isShared = traces.length > 1;
     const affected = traces.filter(({ gaps }) => gaps.some(([, , reason]) => reason !== "none"));
     for (const [index, trace] of affected.entries()) {
@@ -258,6 +259,14 @@ export class Painter {
         if (isShared) this.filling(colourName(trace), 0.6).fillRect(box.left, top, box.width, STRIP_PX - 1);
         else this.caption(REASONS[reason] ?? reason, box, this.height / 2, "text");
       }
+    }
+  }
+
+  /** @param {Trace[]} traces */
+  uncertainTimes(traces) {
+    for (const [start, end] of traces.flatMap(({ uncertain = [] }) => uncertain)) {
+      const box = this.box(start, end);
+      if (box) this.filling("warn", 0.8).fillRect(box.left, 0, Math.max(box.width, STRIP_PX), STRIP_PX);
     }
   }
 

@@ -173,11 +173,13 @@ export class SignalChart {
     const unit = hasOneUnit && traces[0].unit && h("b", {}, traces[0].unit);
     const caveat = presumptionText(traces);
     const presumption = caveat && h("em", { title: PRESUMED }, caveat);
+    const isUncertain = traces.some(({ isHidden, uncertain }) => !isHidden && uncertain?.length);
+    const doubt = isUncertain && h("span", { class: "warn" }, "▔ uncertain values");
     const counters = traces.filter((trace) => !trace.isHidden && earlierLine(trace, this.range) !== trace.earlier);
     const names = counters.length < traces.length ? ` of ${counters.map(({ label }) => label).join(", ")}` : "";
     const alignment = counters.length > 0 && h("em", {}, `previous ${overlay}${names} moved to the same start`);
     const keys = [...(isBand ? stateKeys(traces[0], this.states) : []), ...limitKeys(traces)];
-    return h("div", { class: "legend" }, unit, entries, keys, earlier, alignment, presumption);
+    return h("div", { class: "legend" }, unit, entries, keys, earlier, alignment, presumption, doubt);
   }
 
   /**

@@ -1,10 +1,10 @@
 // The table under the Trends page's chart: each signal's statistics for the range, and its lane.
 
-import { errorTitle, h } from "../parts.js";
+import { errorTitle, h, many, when } from "../parts.js";
 import { durationText } from "./calendar.js";
 import { choice } from "./dialog.js";
 import { swatch } from "./signal_chart.js";
-import { numberText, PRESUMED, stateText } from "./traces.js";
+import { inheritedExtreme, numberText, PRESUMED, stateText } from "./traces.js";
 
 const STATES_MAX = 4;
 const MEAN_DIGITS = 4;
@@ -54,6 +54,16 @@ const coverageCell = (stats) =>
     stats ? percent(stats.coverage) : "–",
   );
 
+/** @param {import("./traces.js").Course} course */
+function remarks(course) {
+  const uncertain = course.stats?.uncertain ?? 0;
+  const extreme = inheritedExtreme(course);
+  return [
+    uncertain > 0 && h("p", { class: "warn small" }, `Includes ${many(uncertain, "uncertain reading")}.`),
+    extreme && course.start && h("p", { class: "soft" }, `The ${extreme} is held from ${when(course.start[0])}.`),
+  ];
+}
+
 /**
  * @param {PenTrace} trace
  * @param {number[]} lanes
@@ -81,6 +91,7 @@ function row(trace, lanes, { remove, moveTo }) {
     { scope: "row" },
     h("span", { title: `Topic ${topic}` }, swatch(trace), label, unit && h("small", {}, unit)),
     error ? h("p", { class: "bad small" }, errorTitle(error)) : is_presumed && h("p", { class: "soft" }, PRESUMED),
+    remarks(trace),
   );
   const tools = h(
     "td",
@@ -88,10 +99,14 @@ function row(trace, lanes, { remove, moveTo }) {
     moveTo && laneChoice(trace, lanes, moveTo),
     h("button", removal, "×"),
   );
-  const before = earlier && [valueCells(earlier.stats, draw === "bands"), coverageCell(earlier.stats)];
+  const before = earlier && [
+    h("td", {}, "before", remarks(earlier)),
+    valueCells(earlier.stats, draw === "bands"),
+    coverageCell(earlier.stats),
+  ];
   return [
     h("tr", { "data-key": id }, name, valueCells(stats, draw === "bands"), coverageCell(stats), tools),
-    before && h("tr", { "data-key": `${id}:`, class: "earlier" }, h("td", {}, "before"), before, h("td", {})),
+    before && h("tr", { "data-key": `${id}:`, class: "earlier" }, before, h("td", {})),
   ];
 }
 

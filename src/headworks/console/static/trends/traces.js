@@ -22,21 +22,23 @@ export const REASONS = {
  * @typedef {[at: number, low: number, high: number, last: number] | [number, null, null, null]} Point null ends a line
  * @typedef {[start: number, end: number, state: Value, share: number]} Band
  * @typedef {[start: number, end: number, reason: string]} Gap
- * @typedef {{ min: number | null, max: number | null, mean: number | null, coverage: number, states?: [Value, number][] }} Stats
+ * @typedef {{ min: number | null, max: number | null, mean: number | null, coverage: number, uncertain?: number, states?: [Value, number][] }} Stats
  * @typedef {{ value: number, label: string, isCurrent?: boolean }} Limit `isCurrent`: today's, whatever the range
  *
  * @typedef {object} Course the values of a signal in a range
- * @property {string} draw `line`, `steps` or `bands`. Values that are not held are `records`, which are joined, or `dots`.
+ * @property {string} draw `steps` or `bands`. Values that are not held are `records`, which are joined, or `dots`.
  * @property {Point[]} points
  * @property {Band[]} bands
  * @property {Gap[]} gaps
  * @property {number} end of the time that the server has examined
  * @property {number} [intervalS] of a point
  * @property {Stats | null} [stats]
+ * @property {[number, Value] | null} [start] the reading before the range, if its value still holds at the start
+ * @property {Range[]} [uncertain] the times of uncertain values
  * @property {boolean} [is_presumed] whether values are held only because nothing says when they expire
  *
  * @typedef {{ topic: string, key: string, node: string, name: string, field: string, type: string, kind: string, former_keys?: import("./marks.js").FormerKey[] }} Identity
- * @typedef {Course & Identity & { start: [number, Value] | null, last: [number, Value | null] | null, is_valid: boolean | null, error?: string }} Series
+ * @typedef {Course & Identity & { last: [number, Value | null] | null, is_valid: boolean | null, error?: string }} Series
  *
  * @typedef {object} Look
  * @property {string} label
@@ -68,6 +70,18 @@ export function presumptionText(traces) {
   const names =
     presumed.length > NAMED_MAX ? `${presumed.length} series` : presumed.map(({ label }) => label).join(", ");
   return `unknown interval: values of ${names} are held`;
+}
+
+/**
+ * Which extreme of a range is only the value of the reading before it: "minimum", "maximum" or "".
+ * @param {Course} course
+ */
+export function inheritedExtreme({ start, points }) {
+  const own = points.slice(1).filter(([, low]) => low !== null);
+  const value = start?.[1];
+  if (typeof value !== "number" || !own.length) return "";
+  if (own.every(([, low]) => Number(low) > value)) return "minimum";
+  return own.every(([, , high]) => Number(high) < value) ? "maximum" : "";
 }
 
 /** @param {Trace} trace */
@@ -116,6 +130,15 @@ export function stateText(state, words = []) {
 export const bandText = ([, , state, share], words) => `${share < 1 ? "mostly " : ""}${stateText(state, words)}`;
 
 /**
+ * @param {Course} course
+ * @param {number} at
+ */
+function doubtText({ uncertain = [] }, at) {
+  const latest = uncertain[indexAt(uncertain, at)];
+  return latest && at <= latest[1] ? " (uncertain)" : "";
+}
+
+/**
  * What a cursor reads: the value, the extremes of an interval that has several, or why there is none.
  * @param {Course} course
  * @param {number} at
@@ -127,17 +150,18 @@ export function readAt(course, at, words) {
   const gap = course.gaps[indexAt(course.gaps, at)];
   if (gap && at < gap[1]) return missing(gap[2]);
   if (isHeld(course) && at > course.end) return missing();
+  const doubt = doubtText(course, at);
   if (course.draw === "bands") {
     const band = course.bands[indexAt(course.bands, at)];
     if (!band || at > band[1]) return missing();
-    return { text: bandText(band, words), isValue: true };
+    return { text: bandText(band, words) + doubt, isValue: true };
   }
   const point = course.points[indexAt(course.points, at)];
   if (!point || point[1] === null) return missing();
   const [since, low, high, last] = point;
   const isAfterInterval = isHeld(course) && at - since > (course.intervalS ?? Infinity);
   const extremes = low === high || isAfterInterval ? [last] : [low, high];
-  return { text: extremes.map((value) => numberText(value)).join(" to "), isValue: true };
+  return { text: extremes.map((value) => numberText(value)).join(" to ") + doubt, isValue: true };
 }
 
 /**
@@ -236,6 +260,7 @@ export function moved(course, move) {
     points,
     bands: course.bands.map(([start, end, state, share]) => [move(start), move(end), state, share]),
     gaps: course.gaps.map(([start, end, reason]) => [move(start), move(end), reason]),
+    uncertain: course.uncertain?.map(([start, end]) => [move(start), move(end)]),
     end: move(course.end),
   };
 }
@@ -266,6 +291,7 @@ export function arrange(traces, axesMax = AXES_MAX) {
 
 /**
  * The outline of a course, as lines of [time, value]. Each passes through both extremes of every interval.
+ * It stays level until the next point, because the cursor and the statistics hold each value too.
  * @param {Course} course
  * @param {Range} range
  */
@@ -279,7 +305,7 @@ export function outline(course, range) {
   for (const point of closed) {
     const line = lines[lines.length - 1];
     const before = line.at(-1)?.[1];
-    const staysLevel = point[1] === null ? isHeld(course) : course.draw === "steps";
+    const staysLevel = point[1] !== null || isHeld(course);
     if (before !== undefined && staysLevel) line.push([point[0], before]);
     if (point[1] === null) lines.push([]);
     else line.push(...strokeOf(point, before));

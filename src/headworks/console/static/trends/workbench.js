@@ -13,7 +13,7 @@ const RELOAD_MS_MAX = 30_000; // a fixed range also changes, through late data a
 const STEPS = 720; // a live range is reloaded when it has advanced by this fraction
 const ENTRIES_MS = 60_000;
 const HISTORY_STEP_MS = 1000; // faster changes share an entry in the browser's history
-const NO_COURSE = { draw: "line", points: [], bands: [], gaps: [], end: 0 };
+const NO_COURSE = { draw: "steps", points: [], bands: [], gaps: [], end: 0 };
 
 /**
  * @typedef {import("./calendar.js").Range} Range
