@@ -25,6 +25,7 @@ class Layout:
     RUNTIME = "runtime"  # Headworks' own data, apart from topics
 
     PLATFORM_NAME = "runtime/platform"  # the platform's configured name
+    PLATFORM_ZONE = "runtime/zone"  # the platform's time zone, in which commands and messages show times
     APPLIED_FILES = "runtime/applied-files"  # the source files of the applied configuration
     DISK_RESERVE = "runtime/reserve"  # preallocated spare files for recovery from a full disk; not backed up
     QUERY_CACHE = "runtime/query-cache"  # records that `hw query` has converted; safe to delete, not backed up
@@ -39,9 +40,9 @@ class Layout:
     IMAGE_PINS = "runtime/image-pins.json"  # the digest of each image tag in platform.yaml
     SERVICE_UPGRADES = "runtime/service-upgrades"  # `NAME.json` for each unfinished `hw service upgrade`
     PROCEDURES = "runtime/procedures"  # a directory for each long procedure, with `journal.json` while it is unfinished
-    RESTORED = "runtime/restored"  # in a restored home: the backup's report and configuration files
+    RESTORED = "runtime/restored"  # in a restored home: the backup's report, configuration files and `targets/`
     RESTORE_ID = "runtime/restore-id"  # in a restored home: a random id of the restore
-    OFFSITE = "runtime/offsite"  # off-site backups: their status, restic's cache and scratch space; not backed up
+    OFFSITE = "runtime/offsite"  # off-site backups: their status and omissions, restic's cache; not backed up
     OUTBOUND = "runtime/outbound"  # CA bundles for the programs that download and upload
     OUTBOUND_SETTINGS = "runtime/outbound/settings.json"  # the applied `outbound:`, for stages and commands
     UNIT_USERS = "runtime/unit-users"  # the users of units, whom the platform's listeners admit

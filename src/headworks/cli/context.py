@@ -8,16 +8,18 @@ import os
 import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import cached_property
 from pathlib import Path
 from typing import IO, Any, Protocol
 lazy from contextlib import AbstractContextManager
+lazy from zoneinfo import ZoneInfo
 
 import click
 
 from headworks.cli.recorded_commands import CommandRecord
 from headworks.cli.text import Display, wrap_line
 from headworks.client import OUTAGE_TIMEOUT_S, Client
-from headworks.client.find_home import find_home, label
+from headworks.client.find_home import find_home, label, saved_zone
 from headworks.client.responses import Unreachable
 from headworks.client.waiting import trouble_of
 from headworks.errors import Error, Unavailable
@@ -101,6 +103,16 @@ class CliContext:
     def platform(self) -> str:
         """The display name of the selected platform."""
         return label(self.home)
+
+    @cached_property
+    def zone(self) -> ZoneInfo | None:
+        """The zone in which times are read and printed: the platform's, unless `TZ` is set. None is the local one."""
+        if os.environ.get("TZ"):
+            return None
+        try:
+            return saved_zone(self._homes.get(self.home_given) or find_home(self.home_given))
+        except Error:  # some commands need no platform
+            return None
 
     def client(self, **options: Any) -> Client:
         """An API client that waits while the system process is being replaced."""

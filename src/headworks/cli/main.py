@@ -30,6 +30,7 @@ from headworks.native.accounts import effective_uid, owner_uid
 from headworks.native.files import open_descriptor
 from headworks.native.signals import deliver_stop_as_sigterm
 from headworks.native.terminals import is_broken_pipe
+from headworks.operations.times import ZONE_LOOKUP
 lazy from headworks.cli.linux_commands import disable_linux_commands
 lazy from headworks.config.reading.applied_from import current_directory
 lazy from headworks.config.reading.diagnostics import render
@@ -147,8 +148,9 @@ class Commands(click.Group):
 
     def invoke(self, ctx: click.Context) -> Any:
         """Turn a broken pipe into OutputClosed, which is not a failure; click would exit with status 1."""
+        cli = ctx.ensure_object(CliContext)
         try:
-            with ctx.ensure_object(CliContext).record.recording():
+            with ZONE_LOOKUP.set(lambda: cli.zone), cli.record.recording():
                 return super().invoke(ctx)
         except BrokenPipeError:
             raise OutputClosed from None

@@ -47,7 +47,7 @@ from headworks.console.commands import Commands
 from headworks.console.error_responses import fault
 from headworks.console.pages import INDEX, Pages
 from headworks.console.secret_filter import SecretFilter
-from headworks.console.settings import Settings, clocks, zone_of_machine, zones_to_choose
+from headworks.console.settings import Settings, clocks, zones_to_choose
 from headworks.console.signals import find_signals
 from headworks.console.status_page import StatusPage
 from headworks.console.tab import Tab
@@ -76,7 +76,7 @@ class Application:
         self._responses = platform_calls.SharedAnswers(client)
         self._pages = Pages()
         self._is_public = bool(settings.frames)
-        self._zone = settings.zone or zone_of_machine()
+        self._zone = settings.zone or settings.platform_zone
         self._is_zone_fixed = bool(settings.zone)
         self._platform_zone = settings.platform_zone
         self._charts = ChartProcess(client.home, settings.platform_zone)

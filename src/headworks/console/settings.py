@@ -4,7 +4,6 @@ The page receives several years of zone transitions with its first response. Bro
 tenth of a second to load a zone.
 """
 
-import os
 from datetime import datetime
 from functools import cache
 from typing import Any
@@ -14,7 +13,6 @@ from zoneinfo import ZoneInfo, available_timezones
 import msgspec
 
 from headworks.foundation.addresses import bracket_ipv6
-from headworks.native.clocks import registered_zone
 from headworks.schedules import zones
 
 BEFORE_S, AFTER_S = 3 * 366 * 86400, 366 * 86400
@@ -38,7 +36,7 @@ class Settings(msgspec.Struct, frozen=True):
     url: str = ""
     proxy: Proxy | None = None
     frames: tuple[str, ...] = ()  # origins of pages that may show the status page in a frame
-    zone: str = ""  # display time zone; if empty, users choose, and the default is the machine's
+    zone: str = ""  # display time zone; if empty, users choose, and the default is the platform's
     platform_zone: str = "UTC"  # in which charts read times without an offset
 
     @property
@@ -63,22 +61,10 @@ def host_of(url: str) -> str:
     return name if port in (None, USUAL_PORTS.get(parts.scheme)) else f"{name}:{port}"
 
 
-def zone_of_machine() -> str:
-    """The time zone in which `hw` shows times on this machine, by its IANA name."""
-    name = os.environ.get("TZ", "").lstrip(":") or os.path.realpath("/etc/localtime").partition("/zoneinfo/")[2]
-    name = name or registered_zone()
-    return name if name in _all_zones() else "UTC"
-
-
-@cache
-def _all_zones() -> frozenset[str]:
-    return frozenset(available_timezones())
-
-
 @cache
 def zones_to_choose() -> tuple[str, ...]:
     """Return the selectable zones: UTC and those named after a place."""
-    return ("UTC", *sorted(name for name in _all_zones() if "/" in name))
+    return ("UTC", *sorted(name for name in available_timezones() if "/" in name))
 
 
 def clocks(zone: str, now: float) -> dict[str, Any]:

@@ -10,6 +10,7 @@ import textwrap
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import Any
+from zoneinfo import ZoneInfo
 
 import msgspec
 
@@ -75,11 +76,18 @@ class Alert(msgspec.Struct, frozen=True):
     subject: str
     items: list[Item]
     more: int = 0  # the number of omitted units
+    zone: str = ""  # of the times in its text; by default the machine's
     schema: str = "hw.alert/1"
 
 
 def alert_of(
-    records: Iterable[Record], platform: str, host: str, *, home: str = "", otherwise: Sequence[Item] = ()
+    records: Iterable[Record],
+    platform: str,
+    host: str,
+    *,
+    home: str = "",
+    otherwise: Sequence[Item] = (),
+    zone: ZoneInfo | None = None,
 ) -> Alert:
     """The message for these records, or for `otherwise` if there are none. `home` is the value for `--home`."""
     events: dict[str, list[Record]] = {}
@@ -98,7 +106,7 @@ def alert_of(
     subject = f"[{platform}@{host}] {' '.join(subject.split())}"
     if len(subject) > SUBJECT_CHARACTERS_MAX:
         subject = subject[: SUBJECT_CHARACTERS_MAX - 1] + "…"
-    return Alert(platform, host, subject, items[:ITEMS_MAX], max(0, len(items) - ITEMS_MAX))
+    return Alert(platform, host, subject, items[:ITEMS_MAX], max(0, len(items) - ITEMS_MAX), zone.key if zone else "")
 
 
 def urgency(event: Record) -> tuple[int, int]:
@@ -217,7 +225,7 @@ def _summarize_data(topic: str, records: Sequence[Record]) -> Item:
 def text_of(alert: Alert, *, with_links: bool = True) -> str:
     """The message as plain text."""
     parts = [
-        f"{item.title}\n{details(item)}" + (f"\n  {item.link}" if with_links and item.link else "")
+        f"{item.title}\n{details(item, alert.zone)}" + (f"\n  {item.link}" if with_links and item.link else "")
         for item in alert.items
     ]
     if alert.more:
@@ -225,21 +233,21 @@ def text_of(alert: Alert, *, with_links: bool = True) -> str:
     return "\n\n".join([*parts, f"Sent by Headworks: platform {alert.platform} on {alert.host}."]) + "\n"
 
 
-def details(item: Item) -> str:
+def details(item: Item, zone: str) -> str:
     """An item's body: its time, last output and commands."""
-    facts = [_format_time(item.at)] if item.at else []
+    facts = [_format_time(item.at, zone)] if item.at else []
     facts += [f"run {short(item.run)}"] if item.run else []
     facts += [f"{item.count} times"] if item.count > 1 and item.unit else []
     lines = [", ".join(facts)] if facts else []
     if item.since and item.until:
-        lines.append(f"from {_format_time(item.since)} to {_format_time(item.until)}")
+        lines.append(f"from {_format_time(item.since, zone)} to {_format_time(item.until, zone)}")
     lines += [f"| {line}" for line in item.output] + ([item.fix] if item.fix else [])
     return "\n".join(f"  {line}" for line in [*lines, *item.commands])
 
 
-def _format_time(at: float) -> str:
+def _format_time(at: float, zone: str) -> str:
     try:
-        return f"{datetime.fromtimestamp(at).astimezone():%Y-%m-%d %H:%M:%S %Z}"
+        return f"{datetime.fromtimestamp(at).astimezone(ZoneInfo(zone) if zone else None):%Y-%m-%d %H:%M:%S %Z}"
     except ValueError, OverflowError, OSError:  # a record may have any time
         return f"Unix time {at:.0f}"
 

@@ -35,17 +35,17 @@ def _title(text: str) -> str:
     return _escaped(inert(text))
 
 
-def _code_block(item: Item) -> str:
+def _code_block(item: Item, zone: str) -> str:
     """Slack links addresses even here. Commands and the output of a run stay intact, so that they can be copied."""
     if not item.run:
         item = msgspec.structs.replace(item, output=[inert(line) for line in item.output])
-    return "```" + _escaped(details(item)).replace("```", "` ` `") + "```"
+    return "```" + _escaped(details(item, zone)).replace("```", "` ` `") + "```"
 
 
 def _slack_payload(alert: Alert) -> dict[str, Any]:
     parts = [f"*{_title(alert.subject)}*"]
     for item in alert.items:
-        parts.append(f"*{_title(item.title)}*\n{_code_block(item)}")
+        parts.append(f"*{_title(item.title)}*\n{_code_block(item, alert.zone)}")
         parts += [f"<{_escaped(item.link)}|Open in the console>"] if item.link else []
     parts += [f"… and {alert.more} more units"] if alert.more else []
     return {"text": "\n".join(parts)}
@@ -58,7 +58,8 @@ def _teams_payload(alert: Alert) -> dict[str, Any]:
     body = [_line(alert.subject, weight="Bolder", size="Medium")]
     for item in alert.items:
         body.append({**_line(item.title, weight="Bolder"), "spacing": "Medium"})
-        body += [{**_line(line, fontType="Monospace"), "spacing": "None"} for line in details(item).splitlines()]
+        lines = details(item, alert.zone).splitlines()
+        body += [{**_line(line, fontType="Monospace"), "spacing": "None"} for line in lines]
         if item.link:
             action = {"type": "Action.OpenUrl", "title": "Open in the console", "url": item.link}
             body.append({"type": "ActionSet", "actions": [action]})

@@ -62,16 +62,16 @@ def hints(loaded: Loaded) -> Iterator[str]:
     """The hints for a configuration that is being planned or applied."""
     yield from missing_directories(watched_directories(loaded.spec.units.values()))
     if not any(re.search(r"^zone:", Path(file).read_text("utf-8", "replace"), re.MULTILINE) for file in loaded.files):
-        local, others = other_zones(loaded.spec.units.values())
-        if others:
+        local = local_zone()
+        if others := other_zones(loaded.spec.units.values(), local):
             yield (
                 f"schedules use {others[0]}, but the local time zone is {local}; set a top-level `zone: {local}` to "
                 "use local time"
             )
 
 
-def other_zones(units: Iterable[UnitSpec]) -> tuple[str, list[str]]:
-    """The local time zone, and the zones of schedules whose UTC offsets differ from it."""
+def other_zones(units: Iterable[UnitSpec], usual: str) -> list[str]:
+    """The zones of schedules whose UTC offsets differ from those of the `usual` zone."""
     zones = dict[str, None]()
     for unit in units:
         due = [unit.finish_by.at] if unit.finish_by is not None else []
@@ -80,8 +80,7 @@ def other_zones(units: Iterable[UnitSpec]) -> tuple[str, list[str]]:
                 zones[trigger.zone] = None
             elif isinstance(trigger, Hours):
                 zones[trigger.window.zone] = None
-    local = local_zone()
-    return local, [zone for zone in zones if _offsets(zone) != _offsets(local)]
+    return [zone for zone in zones if _offsets(zone) != _offsets(usual)]
 
 
 def _offsets(zone: str) -> list[object]:

@@ -1,7 +1,9 @@
-"""Parses and formats times such as `10m`, `14:05` and `2026-12-24 18:00`. Pure, except for the local time zone."""
+"""Parses and formats times such as `10m`, `14:05` and `2026-12-24 18:00`. Pure, except for the default time zone."""
 
 import re
+from collections.abc import Callable
 from contextlib import suppress
+from contextvars import ContextVar
 from datetime import datetime, timedelta, tzinfo
 
 from headworks.errors import Refused
@@ -12,6 +14,13 @@ _DATE = re.compile(r"\d{4}-?\d\d-?\d\d")
 _TIME = re.compile(r"\d\d(:\d\d(?!-(1[3-9]|2\d):\d\d$)|$)")
 _DAYS = {"yesterday": -1, "today": 0, "tomorrow": 1}
 _ONE_DIGIT = re.compile(r"(^|[T ])(?=\d:)")
+# Finds the zone of the running command. None is the machine's zone.
+ZONE_LOOKUP = ContextVar[Callable[[], tzinfo | None]]("zone_lookup", default=lambda: None)
+
+
+def default_zone() -> tzinfo | None:
+    """The zone of times for which the caller names none."""
+    return ZONE_LOOKUP.get()()
 
 
 def seconds_of(text: str) -> float | None:
@@ -23,10 +32,11 @@ def seconds_of(text: str) -> float | None:
 
 
 def instant(text: str, now: float, zone: tzinfo | None = None) -> float:
-    """Parse a duration ago (`10m`), a time of today or a date into seconds since the epoch. No `zone` is local time."""
+    """Parse a duration ago (`10m`), a time of today or a date into seconds since the epoch."""
     span_s = seconds_of(text.removesuffix(" ago"))
     if span_s is not None:
         return now - span_s
+    zone = zone or default_zone()
     typed = _ONE_DIGIT.sub(r"\g<1>0", _resolve_relative_day(text, now, zone))  # 9:00
     if _TIME.match(typed):
         typed = f"{datetime.fromtimestamp(now, zone):%Y-%m-%d} {typed}"
@@ -37,7 +47,7 @@ def instant(text: str, now: float, zone: tzinfo | None = None) -> float:
     raise Refused(f"cannot parse {text!r} as a time", hint="use `10m`, `2h30m`, `14:05` or `2026-05-01 08:00`")
 
 
-def _resolve_relative_day(text: str, now: float, zone: tzinfo | None = None) -> str:
+def _resolve_relative_day(text: str, now: float, zone: tzinfo | None) -> str:
     """Replace the day in a string such as `yesterday 18:00` with its date."""
     day, _, time = text.strip().partition(" ")
     if day not in _DAYS:
@@ -52,7 +62,7 @@ def ahead(text: str, now: float) -> float:
         return now + span_s
     at = instant(text, now)
     if at <= now and is_time(text):
-        at = (datetime.fromtimestamp(at) + timedelta(days=1)).timestamp()
+        at = (datetime.fromtimestamp(at, default_zone()) + timedelta(days=1)).timestamp()
     if at <= now:
         raise Refused(f"cannot use {text!r}: the time is in the past", hint="use `10m`, `14:05` or `2026-12-24 18:00`")
     return at
@@ -76,14 +86,15 @@ def end(text: str, begin: float, now: float) -> float:
 
 def last_moment(text: str, now: float) -> float:
     """The end of a past range; a date alone includes the whole day."""
-    text = _resolve_relative_day(text, now)
+    text = _resolve_relative_day(text, now, default_zone())
     return instant(f"{text} 23:59:59" if len(text) == 10 and text.count("-") == 2 else text, now)
 
 
 def clock(at: float | None, *, now: float | None = None, zone: tzinfo | None = None) -> str:
-    """Format an instant in a zone or in local time, with the date unless it is today."""
+    """Format an instant, with the date unless it is today."""
     if at is None:
         return "-"
+    zone = zone or default_zone()
     moment = datetime.fromtimestamp(at, zone)
     same_day = now is not None and datetime.fromtimestamp(now, zone).date() == moment.date()
     return moment.strftime("%H:%M:%S" if same_day else "%Y-%m-%d %H:%M:%S")

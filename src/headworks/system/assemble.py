@@ -131,11 +131,11 @@ async def assemble(home: Path, closing: AsyncExitStack) -> SystemContext:
 
 
 def _copy_settings_to_files(context: SystemContext) -> None:
-    """Keep the platform's name, outbound settings and users where other processes read them."""
+    """Keep the platform's name, zone, outbound settings and users where other processes read them."""
     controller = context.controller
     outbound = OutboundCopy(Path(context.home), controller)
     users = UnitUsersFile(Path(context.home))
-    for copy in (partial(save_platform_name, context.installation), outbound.on_commit, users.on_commit):
+    for copy in (partial(save_name_and_zone, context.installation), outbound.on_commit, users.on_commit):
         copy(controller.state, {PLATFORM_KEY})
         controller.on_commit.append(copy)
 
@@ -224,10 +224,12 @@ def follow_releases(context: SystemContext) -> list[Coroutine[Any, Any, None]]:
     return [repair.follow(), dropped.follow(), tree.follow()]
 
 
-def save_platform_name(installation: Installation, state: State, keys: set[str]) -> None:
-    """Save the platform's name in a file, for commands that need it while this process is down."""
-    file = Path(installation.home) / Layout.PLATFORM_NAME
-    if PLATFORM_KEY in keys and state.spec is not None:
-        with suppress(OSError):  # disk full: the directory name serves as a fallback
-            if not file.exists() or file.read_text().strip() != state.spec.name:
-                files.replace(file, f"{state.spec.name}\n".encode(), durable=True)
+def save_name_and_zone(installation: Installation, state: State, keys: set[str]) -> None:
+    """Save the platform's name and time zone in files, for commands that need them while this process is down."""
+    if PLATFORM_KEY not in keys or state.spec is None:
+        return
+    for name, text in ((Layout.PLATFORM_NAME, state.spec.name), (Layout.PLATFORM_ZONE, state.spec.zone)):
+        file = Path(installation.home) / name
+        with suppress(OSError):  # disk full: the directory's name and the machine's zone serve as fallbacks
+            if not file.exists() or file.read_text().strip() != text:
+                files.replace(file, f"{text}\n".encode(), durable=True)

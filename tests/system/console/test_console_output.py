@@ -6,7 +6,6 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Browser, Locator, expect
 
-from headworks.console.settings import zone_of_machine
 from support.browser import Tab, browsing
 from support.platform import Platform, running_in_process, service
 
@@ -128,7 +127,7 @@ def test_the_chosen_time_zone_is_remembered_and_applies_to_downloads(tab: Tab) -
     expect(line).to_contain_text(match[1])
     asked = "fetch('session').then((answer) => answer.json()).then((me) => me.zone)"
     tab.page.evaluate("document.cookie = 'zone=No/Where'")
-    assert tab.page.evaluate(asked) == zone_of_machine()
+    assert tab.page.evaluate(asked) == "UTC"
 
 
 def test_output_can_be_filtered_to_errors_and_downloaded(tab: Tab) -> None:

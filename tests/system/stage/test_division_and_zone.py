@@ -1,7 +1,8 @@
 """A file without `version`: a rule on a ratio, and the day of a record."""
 
 import json
-from datetime import datetime
+from datetime import datetime, timedelta
+from zoneinfo import ZoneInfo
 
 from headworks.streams.address import read
 from headworks.streams.client.connect import connect
@@ -28,7 +29,7 @@ def csv_rows(here: Site, sql: str, *options: str) -> list[str]:
     return here.hw("query", sql, "--csv", *options).good().out.splitlines()[1:]
 
 
-def test_a_division_keeps_its_remainder_and_queries_use_the_zone() -> None:
+def test_a_division_keeps_its_remainder_and_commands_use_the_zone() -> None:
     with site() as here:
         file = here.folder / "platform.yaml"
         file.write_text(PLATFORM)
@@ -47,6 +48,13 @@ def test_a_division_keeps_its_remainder_and_queries_use_the_zone() -> None:
         assert csv_rows(here, "select time, m3 from archive", *one_day) == ["2026-01-20 00:00:00+01,41"]
         assert csv_rows(here, "select m3 from history.daily where time = '2026-01-20'") == ["41"]
         assert here.hw("topic", "tail", "daily", *one_day).good().out.startswith("2026-01-20 00:00:00  0@2")
+        raised_at = here.hw("alert", "history", "--json").good().json["episodes"][0]["since_at"]
+        for variable, zone in (("", "Europe/Berlin"), ("Asia/Tokyo", "Asia/Tokyo")):
+            began = datetime.fromtimestamp(raised_at, ZoneInfo(zone))
+            history = here.hw(
+                "alert", "history", "--until", f"{began + timedelta(minutes=1):%F %T}", env={"TZ": variable}
+            )
+            assert f"{began:%T}" in history.good().out
 
         here.hw("down").good()
         assert csv_rows(here, "select to_timestamp(0)") == ["1970-01-01 01:00:00+01"]

@@ -1,6 +1,6 @@
 """`hw access`: grants, lists and revokes access to the platform."""
 
-import time
+from datetime import datetime
 from typing import BinaryIO
 from urllib.parse import quote
 
@@ -18,6 +18,7 @@ from headworks.client.responses import GivenAccess, GrantList
 from headworks.errors import Unavailable
 from headworks.foundation.durations import duration
 from headworks.home import Layout
+from headworks.operations.times import default_zone
 from headworks.roles import INCLUDED_ROLES
 lazy from headworks.host.authorized_keys import KEY_CHARS_MAX, parse_public_key
 lazy from headworks.operations.stopped_grants import stored_grants
@@ -189,4 +190,4 @@ def _table(response: GrantList, display: Display) -> list[str]:
 
 
 def _expiry(until_at: float) -> str:
-    return time.strftime("%Y-%m-%d %H:%M", time.localtime(until_at)) if until_at else "never"
+    return f"{datetime.fromtimestamp(until_at, default_zone()):%Y-%m-%d %H:%M}" if until_at else "never"

@@ -292,8 +292,8 @@ def _print_list(cli: CliContext, lines: list[str], colour: str) -> None:
 
 
 def exact_time(at: float) -> str:
-    """Local time in a form that `--at` accepts."""
-    return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(at))
+    """A time in a form that `--at` accepts."""
+    return clock(at)
 
 
 def backup_lines(response: Answer, display: Display) -> list[str]:

@@ -16,7 +16,7 @@ from headworks.exit_codes import Exit
 from headworks.foundation.control_characters import strip_controls
 from headworks.foundation.sizes import pluralize
 from headworks.names import short, short_names, split_node
-from headworks.operations.times import clock, instant, is_time
+from headworks.operations.times import clock, default_zone, instant, is_time
 
 PROBLEMS_MAX = 10  # per group
 
@@ -54,7 +54,7 @@ def past(text: str, now: float) -> float:
     """Parse a past instant. A time of day means its last occurrence: in the morning, `23:50` is yesterday."""
     at = instant(text, now)
     if at > now and is_time(text):
-        at = (datetime.fromtimestamp(at) - timedelta(days=1)).timestamp()
+        at = (datetime.fromtimestamp(at, default_zone()) - timedelta(days=1)).timestamp()
     if at > now:
         raise Refused(f"cannot show {text!r}: the time is in the future", hint="use `10m` for ten minutes ago")
     return at

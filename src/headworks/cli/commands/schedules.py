@@ -30,6 +30,7 @@ from headworks.model.supervision.selection import Selector
 from headworks.names import short, unit_of
 from headworks.operations.times import ahead, clock, end, instant, is_time, last_moment
 lazy from headworks.cli.commands.configuration import applied
+lazy from headworks.operations.local_zone import local_zone
 lazy from headworks.operations.machine_hints import other_zones
 
 FIRINGS, UNITS_MAX = 10, 1000
@@ -142,7 +143,7 @@ def backfill(cli: CliContext, name: str, first: str, last: str | None, detach: b
     """Run a scheduled task for a past time range.
 
     Runs the task sequentially, once for each scheduled time from FROM to TO inclusive. TO defaults to now. Each run
-    receives its scheduled time as HEADWORKS_NOMINAL_AT, ${run_date} and ${run_time}. Times are in the local time zone:
+    receives its scheduled time as HEADWORKS_NOMINAL_AT, ${run_date} and ${run_time}. Times are in the platform's zone:
     `2026-12-01`, `2026-12-01 06:00`, or `3d` for three days ago.
     """
     if last is not None and last.isdecimal() and len(last) <= 2:  # `2026-12-20 21`
@@ -195,12 +196,13 @@ def next(cli: CliContext, /, name: str | None, count: int | None, **options: Any
 
 
 def _print_zones(cli: CliContext, client: Client) -> None:
-    """Point out schedules in other time zones, since the table shows this machine's local time."""
+    """Point out schedules in other time zones than that of the table."""
     with suppress(Error):
         spec = applied(client.at_once())
-        host_zone, others = other_zones(spec.units.values() if spec is not None else ())
+        shown_zone = cli.zone.key if cli.zone else local_zone()
+        others = other_zones(spec.units.values() if spec is not None else (), shown_zone)
         if others:
-            cli.message(f"times are shown in {host_zone}; schedules use {', '.join(others[:3])}", "dim")
+            cli.message(f"times are shown in {shown_zone}; schedules use {', '.join(others[:3])}", "dim")
 
 
 def firing_table(response: Next, display: Display) -> list[str]:

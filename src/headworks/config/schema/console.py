@@ -67,7 +67,7 @@ class Console(Section):
     zone: Constant = Field(
         default="",
         description="Time zone in which the console displays times to all users, such as `Europe/Berlin`. Default: the "
-        "machine's time zone.",
+        "platform's `zone`.",
     )
     frames: Annotated[list[Constant], one_or_many] = Field(
         default=[],

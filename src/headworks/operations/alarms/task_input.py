@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from headworks.client.find_home import name_of, shown_name
+from headworks.client.find_home import name_of, saved_zone, shown_name
 from headworks.config.known_secrets import load_redactor
 from headworks.errors import Refused
 from headworks.foundation.redact import Redactor
@@ -46,7 +46,9 @@ def build_alert(home: Path, records: Sequence[Record]) -> Alert:
     unit = "/".join(filter(None, map(os.environ.get, ("HEADWORKS_APP", "HEADWORKS_UNIT"))))
     fallback = without_records(unit or "a task", os.environ.get("HEADWORKS_AFTER", "").split())
     redacted = [_redact(record, redactor) for record in records]
-    return alert_of(redacted, shown_name(home), socket.gethostname(), home=name_of(home), otherwise=fallback)
+    return alert_of(
+        redacted, shown_name(home), socket.gethostname(), home=name_of(home), otherwise=fallback, zone=saved_zone(home)
+    )
 
 
 def sample_alert(home: Path | None) -> Alert:
@@ -57,7 +59,7 @@ def sample_alert(home: Path | None) -> Alert:
         "output": ["the unit's last lines of output appear here"],
     }
     platform, name = (shown_name(home), name_of(home)) if home else ("no platform", "")
-    return alert_of([record], platform, socket.gethostname(), home=name)
+    return alert_of([record], platform, socket.gethostname(), home=name, zone=saved_zone(home) if home else None)
 
 
 def _redact(record: Record, redactor: Redactor) -> Record:

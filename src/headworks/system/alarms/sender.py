@@ -14,6 +14,7 @@ from urllib.parse import quote
 from msgspec import UNSET, json
 from msgspec.structs import replace
 
+from headworks.client.find_home import saved_zone
 from headworks.config.outbound import read_outbound
 from headworks.config.secrets import expand_url
 from headworks.core.alarms.alerts import event_data
@@ -107,7 +108,7 @@ def compose(
     """Build the same message as `hw alert` does for the corresponding events, with links to a `console` URL."""
     if notices[0].alert.problem.group:
         digest = replace(_digest(notices, redactor), link=f"{console}/#/overview" if console else UNSET)
-        return alert_of([], platform, socket.gethostname(), otherwise=[digest])
+        return alert_of([], platform, socket.gethostname(), otherwise=[digest], zone=saved_zone(home))
     records = []
     for notice in notices:
         at = notice.alert.raised_at if notice.kind == "AlertRaised" else notice.at
@@ -119,7 +120,7 @@ def compose(
         link = console and f"{console}/#/{_console_page(notice, redactor.identifier(id))}"
         labels = redactor.cleaned(notice.alert.problem.labels)
         records.append({"topic": EVENTS_TOPIC, "value": value, "output": output, "link": link, "labels": labels})
-    return alert_of(records, platform, socket.gethostname(), home=str(home))
+    return alert_of(records, platform, socket.gethostname(), home=str(home), zone=saved_zone(home))
 
 
 def _cluster_wide_id(notice: Notice, node: str) -> str:

@@ -7,14 +7,15 @@ is only suspected is a warning, and also expires.
 
 import asyncio
 import logging
-import time
 import zlib
+from datetime import datetime, tzinfo
 from pathlib import Path
 from typing import Literal
 
 import msgspec
 from msgspec.structs import replace
 
+from headworks.client.find_home import saved_zone
 from headworks.errors import Unavailable
 from headworks.foundation import files
 from headworks.home import Layout
@@ -51,6 +52,7 @@ class StageIncidents:
 
     def __init__(self, home: Path, faults: ConditionRegistry) -> None:
         self._path, self._faults = home / Layout.STAGE_INCIDENTS, faults
+        self._home = home
         self._by_stage: dict[str, list[StageIncident]] = {}
         self._lock = asyncio.Lock()
 
@@ -103,16 +105,17 @@ class StageIncidents:
     def _publish(self, by_stage: dict[str, list[StageIncident]]) -> None:
         self._by_stage = by_stage
         listed = [(stage, incident) for stage, incidents in by_stage.items() for incident in incidents]
-        self._faults.set("stages", (_fault(stage, item) for stage, item in listed if not item.is_suspected))
-        self._faults.set("skips", (_warning(stage, item) for stage, item in listed if item.is_suspected))
+        zone = saved_zone(self._home)
+        self._faults.set("stages", (_fault(stage, item, zone) for stage, item in listed if not item.is_suspected))
+        self._faults.set("skips", (_warning(stage, item, zone) for stage, item in listed if item.is_suspected))
 
 
-def _warning(subject: str, incident: StageIncident) -> Condition:
-    return replace(_fault(subject, incident), id=incident.key, kind=Kind.RETENTION)
+def _warning(subject: str, incident: StageIncident, zone: tzinfo | None) -> Condition:
+    return replace(_fault(subject, incident, zone), id=incident.key, kind=Kind.RETENTION)
 
 
-def _fault(stage: str, incident: StageIncident) -> Condition:
-    name, when = short(stage), time.strftime("%Y-%m-%d %H:%M", time.localtime(incident.at))
+def _fault(stage: str, incident: StageIncident, zone: tzinfo | None) -> Condition:
+    name, when = short(stage), f"{datetime.fromtimestamp(incident.at, zone):%Y-%m-%d %H:%M}"
     is_stage = incident.about == "stage"
     acknowledge = f"`hw {'stage' if is_stage else 'topic'} ack {name}`"
     place = "the node that reports it" if is_stage else f"the {incident.about}'s node"  # a stage may have moved since

@@ -139,6 +139,13 @@ def test_no_password_leaves_the_machine_unencrypted(
 # --- webhook
 
 
+@pytest.mark.parametrize("form", ["json", "slack", "teams"])
+def test_a_message_has_the_zone_of_the_platform(http: HttpServer, tmp_path: Path, form: str) -> None:
+    (tmp_path / "home/runtime/zone").write_text("Europe/Berlin\n")
+    assert main(["alert", "webhook", http.url, "--format", form]) == 0
+    assert "2026-09-21 16:13:20 CEST" in json.dumps(http.posts[0].body)
+
+
 def test_a_webhook_gets_the_format_that_its_service_reads(http: HttpServer, monkeypatch: pytest.MonkeyPatch) -> None:
     assert main(["alert", "webhook", f"{http.url}/hook", "--header", "X-Site: north"]) == 0
     assert main(["alert", "webhook", http.url, "--format", "slack"]) == 0
