@@ -63,6 +63,8 @@ def test_the_url_and_the_query_return_the_same_table(tmp_path):
         sql = f"select * replace ({formatted}) from {table}"
         result = here.hw("query", sql, "--from", FIRST.isoformat(), "--until", until, "--csv")
         assert result.good().out.splitlines() == ["time,tank.level,tank.mode,coverage", *lines[1:]]
+        selected = here.hw("query", f"from {table} where time = '{FIRST.isoformat()}'", "--csv")
+        assert selected.good().out.splitlines()[1].split(",")[1] == "7.25"
 
         here.hw("topic", "produce", "readings", "--key", "tank", '{"level": 5.5, "mode": "off"}').good()
         assert download(**{"from": "1h"}).text.splitlines()[1].endswith(",5.5,off")

@@ -110,8 +110,13 @@ class Export(NamedTuple):
         return self.headings if self.edges_ms is None else [*self.headings, COVERAGE]
 
 
-def checked(request: ExportRequest, platform: PlatformSpec, limits: Limits, now: float) -> Export:
-    """The range cuts its first and last interval short, and ends with the one that is in progress. Raises Refused."""
+def checked(
+    request: ExportRequest, platform: PlatformSpec, limits: Limits, now: float, *, whole_intervals: bool = False
+) -> Export:
+    """The range ends with the interval that is in progress. Raises Refused.
+
+    It cuts its first and last interval short, unless it grows to `whole_intervals`.
+    """
     try:
         calendar = Calendar(parse_zone(request.zone or platform.zone), platform.shifts)
     except ValueError as error:
@@ -126,7 +131,8 @@ def checked(request: ExportRequest, platform: PlatformSpec, limits: Limits, now:
     if request.every is None:
         return Export(signals, calendar, span, "", None, method, limits)
     edges_ms = _edges(request.every, span, calendar, limits, len(signals))
-    if edges_ms[0] <= requested.start:  # otherwise these are the shifts of whole days, as in a report
+    has_shifts_of_days = edges_ms[0] > requested.start  # see `period_starts`
+    if not (whole_intervals or has_shifts_of_days):
         edges_ms[0] = requested.start
         edges_ms[-1] = min(edges_ms[-1], requested.stop)
     return Export(signals, calendar, range(edges_ms[0], edges_ms[-1]), request.every, edges_ms, method, limits)

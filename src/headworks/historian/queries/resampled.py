@@ -131,7 +131,8 @@ def check_not_redacted(request: ExportRequest) -> None:
 
 def write_table(client: Client, request: ExportRequest, path: Path, progress: Callable[[str], object]) -> list[str]:
     """Write a Parquet file, and return the warnings. Other queries start faster without these modules."""
-    export = checked(request, applied_spec(client), LIMITS, time.time())
+    # A condition on `time` also sets the range. It selects rows, and must not change their values.
+    export = checked(request, applied_spec(client), LIMITS, time.time(), whole_intervals=True)
     table = finished(read_table(export, Histories(client).open), progress)
     types = [pa.float64() if column.texts is None else pa.string() for column in table.columns]
     schema = pa.schema([(TIME, parquet_columns.TIME), *zip(export.value_headings, types, strict=True)])
