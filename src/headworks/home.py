@@ -7,6 +7,8 @@ this package, so it repeats the few names that it needs. `client/find_home.py` s
 """
 
 import os
+lazy from pathlib import Path
+lazy from zoneinfo import ZoneInfo
 
 
 class Layout:
@@ -193,3 +195,11 @@ def watched_path(home: str | os.PathLike[str], directory: str) -> str:
     """
     relative = directory.removeprefix(f"{Layout.APPS}/")
     return directory if relative == directory else f"{apps_directory(home)}/{relative}"
+
+
+def saved_zone(home: Path) -> ZoneInfo | None:
+    """The platform's time zone. None, which means the machine's, until a configuration is applied."""
+    try:
+        return ZoneInfo((home / Layout.PLATFORM_ZONE).read_text().strip())
+    except OSError, ValueError, KeyError:
+        return None

@@ -19,13 +19,13 @@ import click
 from headworks.cli.recorded_commands import CommandRecord
 from headworks.cli.text import Display, wrap_line
 from headworks.client import OUTAGE_TIMEOUT_S, Client
-from headworks.client.find_home import find_home, label, saved_zone
+from headworks.client.find_home import find_home, label
 from headworks.client.responses import Unreachable
 from headworks.client.waiting import trouble_of
 from headworks.errors import Error, Unavailable
 from headworks.exit_codes import Exit
 from headworks.foundation.control_characters import json_text, one_line, terminal_line
-from headworks.home import Layout
+from headworks.home import Layout, saved_zone
 from headworks.host.accounts import become, closed_code, user_of
 from headworks.names import EVERY
 from headworks.native.accounts import effective_uid

@@ -23,7 +23,6 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from types import ModuleType
 lazy from difflib import get_close_matches
-lazy from zoneinfo import ZoneInfo
 
 from headworks.config.reading import locate
 from headworks.config.reading import platform_name as naming
@@ -278,14 +277,6 @@ def check_platform(home: Path, platform: str, *, move: bool = False) -> None:
 def shown_name(home: Path) -> str:
     """The platform's display name: the configured one, or the home's name until a configuration is applied."""
     return _platform_in(home) or home.name
-
-
-def saved_zone(home: Path) -> ZoneInfo | None:
-    """The platform's time zone. None, which means the machine's, until a configuration is applied."""
-    try:
-        return ZoneInfo((home / Layout.PLATFORM_ZONE).read_text().strip())
-    except OSError, ValueError, KeyError:
-        return None
 
 
 def _platform_in(home: Path) -> str:

@@ -12,10 +12,11 @@ from typing import Any
 
 import msgspec
 
-from headworks.client.find_home import name_of, saved_zone, shown_name
+from headworks.client.find_home import name_of, shown_name
 from headworks.config.known_secrets import load_redactor
 from headworks.errors import Refused
 from headworks.foundation.redact import Redactor
+from headworks.home import saved_zone
 from headworks.model.scheduling.trigger_input import EVENTS_TOPIC
 from headworks.notifications.message import SAMPLE, Alert, Record, alert_of, without_records
 

@@ -14,13 +14,13 @@ from urllib.parse import quote
 from msgspec import UNSET, json
 from msgspec.structs import replace
 
-from headworks.client.find_home import saved_zone
 from headworks.config.outbound import read_outbound
 from headworks.config.secrets import expand_url
 from headworks.core.alarms.alerts import event_data
 from headworks.core.alarms.notifications import BATCH_MAX
 from headworks.errors import Refused
 from headworks.foundation.redact import Redactor
+from headworks.home import saved_zone
 from headworks.model.alarms.alerts import SEVERITIES
 from headworks.model.alarms.notifications import Notice
 from headworks.model.alarms.rules import others_id, split_alarm_id

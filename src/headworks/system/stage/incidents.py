@@ -15,10 +15,9 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
-from headworks.client.find_home import saved_zone
 from headworks.errors import Unavailable
 from headworks.foundation import files
-from headworks.home import Layout
+from headworks.home import Layout, saved_zone
 from headworks.model.health.conditions import Condition, ConditionRegistry, Kind
 from headworks.names import short
 
