@@ -111,6 +111,7 @@ class AlertHistory(TypedDict):
     ranking: list[AlertFrequency]
     total: int
     more: bool
+    alert_count: int
     unreachable: list[Unreachable]
     schema: str
 
