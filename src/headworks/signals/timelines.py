@@ -6,7 +6,9 @@ history. A device without recorded spans has no outages, so history from before 
 Spans are exact to about a minute, and a device's clock may be off. So an outage also affects the readings in its first
 minutes, up to its *cut*. For example, a source crashes at 10:00:50, with its last evidence from 10:00:00, and returns
 at 11:00. The cut is at 10:05. A change from 10:00:30 is not held, whereas one from 10:30 has been recovered or loaded,
-and counts. A sampled signal needs no evidence while its readings arrive on time.
+and counts. A sampled signal needs no evidence while its readings arrive on time, nor does any signal between two
+readings in quick succession. A reading from the last seconds of an outage may belong to either span, so it is held
+only from the end of the outage on.
 """
 
 from bisect import bisect_left, bisect_right, insort
@@ -25,6 +27,7 @@ NEVER_MS = 2**62
 MEMORY_MS = MEMORY_S * 1000  # for which a value that is reported on change lasts
 EVIDENCE_MS = 300_000  # after the recorded end of a span, in which its readings may lie
 EARLY_MS = 10_000  # by which the first readings of a span may precede it
+SUCCESSION_MS = 1000  # two readings that are this close show that the source was collecting between them
 
 
 class Lifetime(NamedTuple):
@@ -42,7 +45,7 @@ class Lifetime(NamedTuple):
     def of(cls, timing: Timing) -> Lifetime:
         """The lifetime that follows from a signal's kind."""
         if timing.kind != "sampled":
-            return cls(is_inferred=True)
+            return cls(bridged_ms=SUCCESSION_MS, is_inferred=True)
         hold_ms = round(timing.hold_s * 1000)
         return cls(hold_ms, hold_ms, survives=True, is_inferred=True)
 
@@ -80,6 +83,9 @@ class Timeline:
         self.outages, self._timings, self._gap_edges = outages, timings, gap_edges
         self._cuts_ms = [outage.cut_ms for outage in outages]
         self._timing_starts_ms = [start_ms for start_ms, _ in timings]
+        ended = (outage for outage in outages if outage.end_ms < NEVER_MS and not outage.is_presumed)
+        self._tails = [(max(outage.cut_ms, outage.end_ms - EARLY_MS), outage.end_ms) for outage in ended]
+        self._tail_ends_ms = [end_ms for _, end_ms in self._tails]
 
     def timing_at(self, time_ms: int) -> Timing:
         """The kind of a reading from this time."""
@@ -92,9 +98,15 @@ class Timeline:
             bisect_right(times_ms, reading_ms) for times_ms in (self._cuts_ms, self._timing_starts_ms, self._gap_edges)
         )
         starts_ms = [item.start_ms for item in self.outages[outage : outage + 1]]
+        starts_ms.append(self._tail_after(reading_ms)[0])
         return min(
             [NEVER_MS, *starts_ms, *self._timing_starts_ms[timing : timing + 1], *self._gap_edges[gap : gap + 1]]
         )
+
+    def _tail_after(self, time_ms: int) -> tuple[int, int]:
+        """The last seconds of the first outage that ends after a time."""
+        index = bisect_right(self._tail_ends_ms, time_ms)
+        return self._tails[index] if index < len(self._tails) else (NEVER_MS, NEVER_MS)
 
     def is_steady_at(self, time_ms: int) -> bool:
         """Whether a source was collecting the device, and a value of any age may have been valid."""
@@ -116,7 +128,15 @@ class Timeline:
         """Between two readings that none of these periods touches, only the `Lifetime` limits the validity."""
         first, end = (bisect_left(self._cuts_ms, at) for at in (period.start, period.stop + EVIDENCE_MS))
         of_outages = [(outage.start_ms, outage.cut_ms) for outage in self.outages[first:end]]
+        first, end = (bisect_left(self._tail_ends_ms, at) for at in (period.start, period.stop + EARLY_MS))
+        of_outages += self._tails[first:end]
         return [*of_outages, *((time_ms, time_ms) for time_ms in _within(self._timing_starts_ms, period))]
+
+    def is_valid_at(self, reading_ms: int, time_ms: int, lifetime: Lifetime) -> bool:
+        """Whether a good reading still counts when its device sends another field."""
+        tail_start_ms, tail_end_ms = self._tail_after(time_ms)
+        time_ms = tail_end_ms if tail_start_ms <= time_ms else time_ms
+        return any(end_ms > time_ms for _, end_ms in self.valid_parts(reading_ms, time_ms + 1, lifetime))
 
     def valid_parts(self, reading_ms: int, next_ms: int, lifetime: Lifetime) -> list[tuple[int, int]]:
         """The periods in which a good reading is valid, given the time of the next reading or `NEVER_MS`."""
@@ -126,6 +146,9 @@ class Timeline:
         if is_bridged:
             return [(reading_ms, end_ms)]
         start_ms, end_ms = reading_ms, min(end_ms, reading_ms + lifetime.hold_ms)
+        tail_start_ms, tail_end_ms = self._tail_after(reading_ms)
+        if tail_start_ms <= reading_ms and not lifetime.survives:
+            start_ms = tail_end_ms
         parts = list[tuple[int, int]]()
         for number in range(bisect_right(self._cuts_ms, reading_ms), len(self.outages)):
             outage = self.outages[number]
