@@ -153,14 +153,19 @@ def label_candidates(value: bytes | None) -> Labels:
 
 
 def label_text(cell: object) -> str:
-    """A cell or a field as the value of a label; empty if it cannot be one. `2`, `2.0` and `"2"` are equal."""
+    """A cell or a field as the value of a label; empty if it cannot be one. `2`, `2.0` and `"2"` are equal.
+
+    Control characters are escaped, so that a label is safe to print.
+    """
     if isinstance(cell, str):
         text = cell.strip()
     elif isinstance(cell, int | float):
         text = str(cell).lower().removesuffix(".0")
     else:
         return ""
-    return text if len(text) <= CHARS_MAX and text.isprintable() else ""
+    if len(text) > CHARS_MAX:
+        return ""
+    return text if text.isprintable() else "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
 
 
 def _node_list_labels(stage: StageSpec) -> TopicLabels:

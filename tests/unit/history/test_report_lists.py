@@ -20,7 +20,8 @@ zone: Europe/Berlin
 stages:
   meters: {STAGE, to: readings}
 reports:
-  energy: {topic: readings, by: hall, per: month, hold: 2d, KEYS measures: {kwh: {increase: kwh}, level: {last: level}}}
+  energy: {topic: readings, by: hall, per: month, hold: 2d, KEYS
+           measures: {kwh: {increase: kwh}, level: {last: level, total: sum}}}
 """
 POLLED = 'from: "modbus://*?order=ABCD", fields: {kwh: holding 0 uint32}, hosts: "csv:meters.csv?dated=true"'
 LAYOUTS = {

@@ -159,7 +159,10 @@ def test_groups_weight_means_by_time_and_measures_can_have_their_own_keys(histor
     history.archive(*rows[:2])
     history.archive(rows[2], reading(MARCH_2 + HOUR, "parts", v=False))
     report = report_of(
-        measure("mean", key="t*"), measure("last", key="t*"), measure("count", "v::bool", key="parts"), by=()
+        measure("mean", key="t*"),
+        measure("last", key="t*", total="sum"),
+        measure("count", "v::bool", key="parts"),
+        by=(),
     )
     assert columns(history, report, "2026-03-02", "2026-03-03", "mean", "last", "count", "count_coverage", "notes") == [
         (12, 30, 1, 1, "mean, last: data missing from t2")

@@ -59,7 +59,7 @@ _KINDS_OF_KEY = {
     "stamped": ("sum",),
     "over": ("peak",),
     "price": ("cost",),
-    "total": ("formula",),
+    "total": ("formula", "last"),
 }
 _KEY_LIST = ListFormat(columns=("name",), required=("name",), titles={"name": "key"})
 _BASES = {  # the kinds of the measures that these can name
@@ -180,6 +180,8 @@ def _measure(
         declared.refuse((*path, "title"), f"a title has up to {TITLE_CHARS_MAX} printable characters")
     if kind in DERIVED_KINDS:
         return build_derived(declared, path, kind, settings)
+    if kind == "last" and settings.total == "formula":
+        declared.refuse((*path, "total"), "the `total` of `last` can only be `sum`")
     if kind == "time_in":
         _check_time_label(declared, path, settings)
     _check_interval(declared, path, settings)

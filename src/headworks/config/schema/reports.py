@@ -103,7 +103,9 @@ class ReportMeasure(Section):
         default={}, description="Of a `cost`: a number, a number for each band, or either by the date it applies from."
     )
     total: Literal["sum", "formula"] | None = Field(
-        default=None, description="The total of a `formula`: the `sum` of its rows, or the `formula` of the totals."
+        default=None,
+        description="The total of a `formula`: the `sum` of its rows, or the `formula` of the totals. "
+        "With `sum`, the `last` values of several devices are added up.",
     )
 
 

@@ -22,7 +22,7 @@ from headworks.history.reports.figures import IN_PROGRESS
 from headworks.history.reports.overviews import CHART_PERIODS_MAX, Overview
 from headworks.history.reports.periods import Calendar
 from headworks.history.reports.table import Column, Row, Table
-from headworks.model.history.reports import SHIFT, period_minutes
+from headworks.model.history.reports import SHIFT, ReportSpec, per_device_names, period_minutes
 
 ROWS_MAX, PERIODS_MAX, NOTES_MAX = 50, 31, 8
 GROUPS_MAX, CHART_GROUPS_MAX = 15, 12  # that are picked from too many
@@ -143,21 +143,24 @@ class _Builder:
         self._measures = [column for column in self._own.total.columns if column.type == "number"]
         self._first = self._measures[0]
         self._positions = {measure.name for measure in report.spec.measures if measure.kind in _POSITIONS}
+        self._without_total = _without_total(report.spec, self._own)
         self._names = [range_name(item.span, self._calendar) for item in (self._own, self._earlier) if item]
         self.comparison = "".join(f", compared with {name}" for name in self._names[1:])
 
-    def totals(self) -> Section:
-        """Omits the measures that would repeat the comparison."""
+    def totals(self) -> Section | None:
+        """Omits the measures that would repeat the comparison, and those without a total."""
         total, rows, remarks = self._own.total, list[list[str | Value]](), list[str]()
         (row,) = total.rows
         for column, measure in zip(self._measures, self._spec.measures, strict=True):
-            if self._earlier and measure.lag == self._spec.compare:
+            if measure.name in self._without_total or (self._earlier and measure.lag == self._spec.compare):
                 continue
             value = _Column(total, column.name).value(row)
             coverage = Value(row[total.position(column.coverage) or 0], style="coverage")
             rows.append([readable_heading(column), value, *self._compared(column.name, value), coverage])
             if measure.peak_s and (peak_ms := row[total.position(f"{column.name}_time") or 0]):
                 remarks.append(f"{_name(column)} was reached on {self._calendar.local(peak_ms):%Y-%m-%d at %H:%M}.")
+        if not rows:
+            return None
         names = self._names if max(map(len, self._names)) <= len("September 2026") else ["This period", "Before"]
         comparison = [names[1], "Difference", "Change"] if self._earlier else []
         groups = self._own.groups
@@ -191,7 +194,8 @@ class _Builder:
         total = self._section("", "", self._own.total, [("All", self._own.total.rows[0])], table)
         section.rows.extend(total.rows)
         if self._earlier and not self._spec.lags:
-            changes = [*self._changes(rows), self.totals().rows[0][-2]]
+            total_value = _Column(self._own.total, self._first.name).value(self._own.total.rows[0])
+            changes = [*self._changes(rows), self._compared(self._first.name, total_value)[-1]]
             section.headings.insert(2, "Change")
             for row, change in zip(section.rows, changes, strict=True):
                 row.insert(2, change)
@@ -199,7 +203,7 @@ class _Builder:
 
     def periods(self) -> Section | None:
         own = self._own
-        if not 1 < len(own.periods.rows) <= PERIODS_MAX:
+        if not 1 < len(own.periods.rows) <= PERIODS_MAX or len(self._without_total) == len(self._measures):
             return None
         pattern = {"year": "%Y", "month": "%B %Y", "week": "%Y-%m-%d", "day": "%a %Y-%m-%d"}.get(own.per)
         rows = [(self._period_name(row, pattern or "%Y-%m-%d %H:%M"), row) for row in own.periods.rows]
@@ -210,7 +214,8 @@ class _Builder:
     def chart(self) -> Chart | None:
         name, heading = self._first.name, readable_heading(self._first)
         overviews = [item for item in (self._own, self._earlier) if item]
-        if len(starts := self._own.starts[:-1][-CHART_PERIODS_MAX:]) > 1:
+        starts = self._own.starts[:-1][-CHART_PERIODS_MAX:]
+        if len(starts) > 1 and name not in self._without_total:
             title, skipped = f"{heading} per {self._own.per}", len(self._own.starts) - 1 - len(starts)
             labels = _period_labels(self._own.per, list(map(self._calendar.local, starts)))
             series = [_period_values(item, name)[skipped:][: len(starts)] for item in overviews]
@@ -300,8 +305,18 @@ def _period_labels(per: str, starts: Sequence[datetime]) -> list[str]:
 
 
 def _has_values(overview: Overview) -> bool:
-    numbers = [index for index, column in enumerate(overview.total.columns) if column.type == "number"]
-    return any(row[index] is not None for row in overview.total.rows for index in numbers)
+    numbers = [index for index, column in enumerate(overview.groups.columns) if column.type == "number"]
+    return any(row[index] is not None for row in overview.groups.rows for index in numbers)
+
+
+def _without_total(report: ReportSpec, overview: Overview) -> set[str]:
+    """The measures that only the groups have, such as their last temperatures."""
+
+    def is_empty(table: Table, name: str) -> bool:
+        return all(row[table.position(name) or 0] is None for row in table.rows)
+
+    names = per_device_names(report.measures)
+    return {name for name in names if is_empty(overview.total, name) and not is_empty(overview.groups, name)}
 
 
 def _difference(value: Value, before: Value) -> Value:

@@ -6,6 +6,7 @@ scanning.py   reads the days of a range, and as many around it as its keys need
 periods.py    the boundaries of shifts, days and months, and the grid of one request
 views.py      the finer grids of costs and peaks
 readings.py   the values of the measures for one day, sorted by key and time
+held_fields.py  completes the readings that have only some of the fields of a measure
 summaries.py  reduces them to runs of readings, and caches these
 series.py     books the runs of one key, and the time between them, to the cells; `dated_series.py` by list row
 lifetimes.py  how long a reading counts for a measure

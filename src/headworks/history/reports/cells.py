@@ -25,10 +25,9 @@ NoteKind = Literal[
     "divided",
     "partial",
     "unpriced",
-    "split",
 ]
 COUNTER_GUESSES: tuple[NoteKind, ...] = ("reset", "jump", "glitch", "estimated")
-_UNTIMED = ("missing", "estimated", "uncertain", "unknown", "straddling", "coarse", "divided", "split")
+_UNTIMED = ("missing", "estimated", "uncertain", "unknown", "straddling", "coarse", "divided")
 _PHRASES: dict[NoteKind, tuple[str, str]] = {  # each with the word that introduces the keys
     "missing": ("data missing", "from"),
     "estimated": ("estimated", "for"),
@@ -39,7 +38,6 @@ _PHRASES: dict[NoteKind, tuple[str, str]] = {  # each with the word that introdu
     "straddling": ("interval spans periods", "for"),
     "coarse": ("readings too far apart", "for"),
     "divided": ("readings too far apart", "for"),
-    "split": ("needs its fields in one reading", "from"),
 }
 
 
@@ -67,7 +65,7 @@ class Totals:
         self.sparse: tuple[str, int] | None = None  # a key whose readings are over `hold` apart, and their interval
 
     def add(self, cell: int, amount: float) -> None:
-        """Add to a sum, or compare with an extreme."""
+        """Add to a sum, or compare with an extreme. The last values of several devices give NaN."""
         total, kind = self.values[cell], self.measure.kind
         if total is None:
             self.values[cell] = amount
@@ -75,6 +73,8 @@ class Totals:
             self.values[cell] = min(total, amount)
         elif kind == "max":
             self.values[cell] = max(total, amount)
+        elif kind == "last" and self.measure.is_per_device:
+            self.values[cell] = math.nan
         else:
             self.values[cell] = total + amount
 
@@ -92,6 +92,11 @@ class Totals:
     def noted(self, kinds: Iterable[NoteKind]) -> set[int]:
         """The cells with a note of one of these kinds."""
         return {cell for cell, notes in self.notes.items() if not notes.keys().isdisjoint(kinds)}
+
+    @property
+    def mixes_devices(self) -> bool:
+        """Whether a cell is empty because it has the last values of several devices."""
+        return self.measure.is_per_device and any(map(math.isnan, filter(None, self.values)))
 
     def merged(self, parts: Sequence[Sequence[int]]) -> Totals:
         """The totals with one cell for each list of cells."""

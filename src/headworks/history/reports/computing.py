@@ -48,7 +48,7 @@ def compute(
 
     `declared_per` is the `per` of the configuration, if the request has replaced it.
     """
-    has_sums = any(measure.total == "sum" for measure in report.measures)
+    has_sums = any(measure.sums_rows for measure in report.measures)
     declared_per = declared_per if has_sums and declared_per != report.per else None
     ranges = _Ranges(report, calendar, history, now_ms, scratch, declared_per=declared_per)
     own, evaluation = yield from ranges.evaluate(starts, now_ms, report.lags)
@@ -116,7 +116,7 @@ class _Ranges:
         if len(starts) < 2:
             return Declared(per, (), None)
         report, compared = replace(self._report, per=per), compared_names(self._report.measures)
-        needs_lags = any(measure.total == "sum" and measure.name in compared for measure in report.measures)
+        needs_lags = any(measure.sums_rows and measure.name in compared for measure in report.measures)
         ranges = _Ranges(report, self._calendar, self._history, self._now_ms, self._scratch)
         _, evaluation = yield from ranges.evaluate(starts, until_ms, lags if needs_lags else ())
         return Declared(per, starts, evaluation)

@@ -216,7 +216,8 @@ class CounterSeries(Series):
             elif is_polled and increase > 0 and is_coarse(measure, end_ms - start_ms):
                 totals.note(cell, "coarse", key, end_ms)
         is_noted = is_estimate or guess or measure.peak_s
-        if is_polled and increase > 0 and not is_noted:
+        may_be_polled = is_polled or (measure.follows_signal and self._timeline.timing_at(start_ms).kind == "unknown")
+        if may_be_polled and increase > 0 and not is_noted:
             for cell in grid.guessed_cells(start_ms, end_ms):
                 totals.note(cell, "divided", key, end_ms)
         if guess:  # it also concerns the cells to which it has left no increase

@@ -168,9 +168,11 @@ class Evaluation:
         if level.groups or not groups:
             return groups
         combined = [first.combined(others) for first, *others in zip(*groups.values(), strict=True)]
-        for item in combined:
-            if item.measure.kind == "last" and self._tally.keys_move and len(groups) > 1:
-                item.values = [None] * len(item.values)  # a key would count once for each of its groups
+        for item, parts in zip(combined, zip(*groups.values(), strict=True), strict=True):
+            # In a sum, a key that moves would count once for each of its groups.
+            has_no_total = item.measure.is_per_device or (item.measure.kind == "last" and self._tally.keys_move)
+            if has_no_total and sum(any(part.covered_ms) or any(part.missing_ms) for part in parts) > 1:
+                item.values = [None] * len(item.values)
         return {ALL: combined}
 
     def _remarks(self, parts: Iterable[Sequence[int]]) -> dict[int, list[str]]:

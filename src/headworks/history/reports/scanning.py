@@ -17,7 +17,7 @@ from headworks.model.history.reports import ReportSpec
 from headworks.signals.timelines import MEMORY_MS
 
 CONTEXT_MS = MEMORY_MS + LOOKBACK_MS + 2 * DAY_MS  # beyond a range, in which a reading can affect it
-_QUALITY, _VALUE, _RETAINED, _SPLIT = ":quality", ":value", ":retained", ":split"  # no label has such a name
+_QUALITY, _VALUE, _RETAINED = ":quality", ":value", ":retained"  # no label has such a name
 _RunsByKey = dict[str, list[Run]]
 
 
@@ -82,9 +82,7 @@ class Scan:
             return {_RETAINED}
         state = set(self._ledger.grouping.field_labels(run.labels))
         if run.first is not None:
-            state.update([_QUALITY, _VALUE, _SPLIT] if is_good(run) else [_QUALITY])
-        elif run.doubt == "split":
-            state.add(_SPLIT)
+            state.update([_QUALITY, _VALUE] if is_good(run) else [_QUALITY])
         return state
 
     def _look_ahead(self, day: int, needed: list[set[str]]) -> Iterator[str]:

@@ -2,8 +2,7 @@
 
 The key's `Timeline` decides for how long a value is valid. Other time is missing while the key is expected: always if
 it is listed, and otherwise from the period of its first reading until `MEMORY_MS` after its last good one.
-A retained message has no value, but makes its key expected for as long. So does a record with too few of the
-measure's fields to have a value. It may have outdated the last one, which still counts but covers no more time.
+A retained message has no value, but makes its key expected for as long.
 
 Most runs are *ordinary*: good, on time, and in the slot of the previous reading or the next one. `_add_ordinary` books
 these without the decisions of the general path, and with the same result.
@@ -66,7 +65,7 @@ class Series:
         self._value, self._is_latest = 0.0, False
         self._timing, self._lifetime = UNKNOWN, lifetime_of(measure, UNKNOWN)
         self._doubts = list[NoteKind]()
-        self._is_outdated = False  # by a split record
+        self._expiry_ms = 0  # see `Run`
         self._spread_ms = self._sparse_count = 0
         self._expected_until_ms = NEVER_MS if membership.is_listed else -NEVER_MS
         self._last_values = dict[tuple[Totals, int], float]()
@@ -99,7 +98,7 @@ class Series:
         good_ms, slot = self._good_ms, self._grid.slot_at(self._good_ms)
         if slot is None or self._totals is None or self._doubts or self._spread_ms or self._grid.is_gap[slot]:
             return None
-        if self._is_outdated or not (self._is_latest and self._booked_ms == good_ms > self._resumed_ms):
+        if self._expiry_ms or not (self._is_latest and self._booked_ms == good_ms > self._resumed_ms):
             return None
         until_ms = min(self._grid.calm_until_ms(slot), self._timeline.calm_until_ms(good_ms))
         return Stretch(self._totals, slot, until_ms, run_gap_ms_max(self._measure, self._timing))
@@ -110,7 +109,7 @@ class Series:
         edges, before_ms, after_ms = self._grid.edges, *self._reach_ms()
         for index in range(start, len(runs)):
             run, good_ms = runs[index], self._good_ms
-            if run.doubt or run.labels != self._labels or run.last is None or not is_good(run):
+            if run.doubt or run.expiry_ms or run.labels != self._labels or run.last is None or not is_good(run):
                 return index
             if not (good_ms < run.first_ms <= good_ms + gap_ms_max and run.last_ms < until_ms):
                 return index
@@ -150,7 +149,7 @@ class Series:
     def _add(self, run: Run) -> None:
         slot = self._grid.slot_at(run.first_ms)
         has_signal = run.first is not None and (run.doubt != "foreign" or self._membership.is_polled)
-        if (has_signal or run.doubt == "split") and slot is not None and run.first_ms >= self._expected_until_ms:
+        if has_signal and slot is not None and run.first_ms >= self._expected_until_ms:
             start_ms, end_ms = self._grid.period_at(run.first_ms)
             self._advance(max(start_ms, self._expected_until_ms))
             self._relabel(run.labels)
@@ -160,12 +159,9 @@ class Series:
         self._relabel(run.labels)
         if not is_good(run):
             self._is_latest &= run.first is None
-            if run.doubt == "split":
-                self._is_outdated = True
-                self._expected_until_ms = max(self._expected_until_ms, run.last_ms + MEMORY_MS)
             return
         assert run.last is not None
-        self._is_outdated = False
+        self._expiry_ms = run.expiry_ms
         self._judge(run)
         if self._totals is not None:
             self._note_straddling(self._totals, run)
@@ -203,7 +199,7 @@ class Series:
         measure, self._timing = self._measure, self._timeline.timing_at(run.last_ms)
         self._lifetime = lifetime_of(measure, self._timing)
         self._spread_ms = spread_interval_ms(measure, self._timing)
-        self._doubts = [run.doubt] if run.doubt in ("uncertain", "split") else []
+        self._doubts = ["uncertain"] if run.doubt == "uncertain" else []
         if measure.follows_signal and self._timing.kind == "unknown" and not measure.counts_events:
             self._doubts.append("unknown")
         if not measure.interval_s and is_coarse(measure, self._timing.interval_s * 1000):
@@ -213,7 +209,8 @@ class Series:
         """The periods after the last good reading that have a value."""
         if not self._is_latest:
             return []
-        return self._timeline.valid_parts(self._good_ms, following.first_ms if following else NEVER_MS, self._lifetime)
+        next_ms = min(following.first_ms if following else NEVER_MS, self._expiry_ms or NEVER_MS)
+        return self._timeline.valid_parts(self._good_ms, next_ms, self._lifetime)
 
     def _count_sparse(self, totals: Totals, run: Run) -> None:
         """Tell a `hold` that is too short from an outage."""
@@ -309,16 +306,14 @@ class Series:
         """Count time with a value, and return its cell."""
         cell = self._grid.cell_of[slot]
         totals.held_ms[cell] += length_ms
-        (totals.missing_ms if self._grid.is_gap[slot] or self._is_outdated else totals.covered_ms)[cell] += length_ms
-        if self._is_outdated:
-            totals.note(cell, "split", self._membership.key, 0)
+        (totals.missing_ms if self._grid.is_gap[slot] else totals.covered_ms)[cell] += length_ms
         return cell
 
     def _miss(self, totals: Totals, start_ms: int, end_ms: int) -> None:
         for slot, length_ms in self._grid.parts(start_ms, min(end_ms, self._expected_until_ms)):
             totals.missing_ms[cell := self._grid.cell_of[slot]] += length_ms
             if not self._grid.is_gap[slot]:
-                totals.note(cell, "split" if self._is_outdated else "missing", self._membership.key, 0)
+                totals.note(cell, "missing", self._membership.key, 0)
 
 
 class IntervalSeries(Series):

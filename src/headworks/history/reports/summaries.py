@@ -9,7 +9,8 @@ A cache key covers the day's files and everything else that determines the runs,
 import hashlib
 import math
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cache, lru_cache, partial, reduce
 from itertools import pairwise
 from typing import Literal, NamedTuple, Protocol, get_args
@@ -20,6 +21,7 @@ import pyarrow.compute as pc
 
 from headworks.history.files.file_names import DAY_MS
 from headworks.history.files.series_keys import origin_of, record_key
+from headworks.history.reports.held_fields import EXPIRY, HeldFields
 from headworks.history.reports.lifetimes import centre_offset_ms, run_gap_ms_max
 from headworks.history.reports.periods import MINUTE_MS
 from headworks.history.reports.readings import (
@@ -42,15 +44,15 @@ CACHED_RUNS_MAX = 250_000  # of one day
 REREAD_DAYS_MAX = 4
 _AGGREGATES: dict[str, str] = {"min": "min", "max": "max", "increase": "max"}  # the others are sums
 # `foreign` is a bad record without the measure's fields. A `retained` message only shows that the key has them.
-# A `split` record has only some of them.
+# A `split` record has only some of them; `Summaries` replaces its run with a completed one.
 Doubt = Literal["", "uncertain", "repeated", "foreign", "retained", "split"]
 
 
 class Run(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The values are NaN if the readings are bad, and None if they only have labels or some of the fields.
+    """The values are NaN if the readings are bad, and None if they only have labels.
 
     `inner` is the measure's total within the run, and for a counter its largest step. `rate` is a counter's fastest
-    increase per second.
+    increase per second. With `expiry_ms`, the last value ends then, because it was computed from an older field.
     """
 
     key: str
@@ -62,6 +64,7 @@ class Run(msgspec.Struct, frozen=True, array_like=True, gc=False):
     inner: float | None
     doubt: Doubt = ""
     rate: float = 0.0
+    expiry_ms: int = 0
 
 
 Summary = list[list[Run]]  # by measure; the runs of a key are in order
@@ -91,50 +94,97 @@ class Summaries:
         timelines: Timelines,
         cache: Cache | None,
         identity: object,
+        expired: Sequence[pa.Table] = (),
     ) -> None:
         self._measures, self._days, self._readings, self._keys = measures, days, readings, keys
         self._cache, self._identity = cache, hashlib.sha256(msgspec.msgpack.encode(identity)).digest()
         self._timelines, self._polled_keys = timelines, frozenset(timelines.null_marking_keys)
         self._values_of = lru_cache(REREAD_DAYS_MAX)(self._read_key)
+        self._expired, polled_keys = expired, timelines.null_marking_keys
+        self._held = [
+            HeldFields(number, measure, readings, days, self, selected=keys, polled_keys=polled_keys, expired=expired)
+            for number, measure in enumerate(measures)
+        ]
 
-    def timeline(self, measure: MeasureSpec, series_key: str) -> Timeline:
-        """The outages and timings of the fields that a measure reads from a series."""
+    def timeline(self, measure: MeasureSpec, series_key: str, field: str = "") -> Timeline:
+        """The outages and timings of the fields that a measure reads from a series, or of one of them."""
         origin = origin_of(series_key) if self._readings.per_node else None
-        return self._timelines.of(record_key(series_key), origin, self._readings.measured[measure])
+        fields = frozenset([field]) if field else self._readings.measured[measure]
+        return self._timelines.of(record_key(series_key), origin, fields)
 
     def is_polled(self, key: str) -> bool:
         """Whether a device's failed readings have all its fields, as nulls."""
         return key in self._polled_keys
 
-    def of_states(self, tables: Iterable[pa.Table]) -> Iterator[Summary]:
+    def of_states(self) -> Iterator[Summary]:
         """A run for each of the last readings that have expired."""
-        for rows in self._readings.of(map(table_source, tables), self._keys):
-            slots = [rows["time"].combine_chunks()] * len(self._measures)
-            yield _summarize(rows, self._measures, slots, lambda *_: _Dividers(MEMORY_MS, ()))
+
+        def runs_of(number: int, rows: pa.Table) -> list[Run]:
+            slots = {number: rows["time"].combine_chunks()}
+            return _summarize(rows, self._measures, slots, lambda *_: _Dividers(MEMORY_MS, ()))[0]
+
+        def completed(number: int, starts_ms: dict[str, int]) -> list[Run]:
+            return runs_of(number, _completed_from(self._held[number].of_expired(starts_ms), number, starts_ms))
+
+        parts = self._readings.of(map(table_source, self._expired), self._keys)
+        summaries = ([runs_of(number, rows) for number in range(len(self._measures))] for rows in parts)
+        return _without_split_runs(summaries, completed)
 
     def of(self, day: int, edges: Sequence[Sequence[int]] = (), *, is_final: bool = True) -> Iterator[Summary]:
         """The runs of a day in parts. No run crosses the `edges` of its measure. Only final ones are worth caching."""
         span = day_span(day)
         key = self._cache_key(day, self._identity, edges, self._timelines.fingerprint(span)) if is_final else None
-        if cached := self._cached(key):
-            yield from _decode_summary(cached)
-            return
-        parts, count = list[Summary](), 0
         edges_of = dict(zip(self._measures, map(tuple, edges or [()] * len(self._measures)), strict=True))
         of_timeline = cache(lambda measure, timeline: _dividers(span, edges_of[measure], measure, timeline))
 
         def dividers(measure: MeasureSpec, series_key: str) -> _Dividers:
             return of_timeline(measure, self.timeline(measure, series_key))
 
-        for rows in self._readings.of(self._days.sources(day), self._keys):
+        def summarize(rows: pa.Table, numbers: Iterable[int]) -> Summary:
             slots_of = cache(partial(_slots, rows["time"].combine_chunks(), span))
-            summary = _summarize(rows, self._measures, list(map(slots_of, edges_of.values())), dividers)
+            slots = {number: slots_of(edges_of[self._measures[number]]) for number in numbers}
+            return _summarize(rows, self._measures, slots, dividers)
+
+        def read() -> Iterator[Summary]:
+            for rows in self._readings.of(self._days.sources(day), self._keys):
+                yield summarize(rows, range(len(self._measures)))
+
+        def completed(number: int, starts_ms: dict[str, int]) -> list[Run]:
+            held = self._held[number]
+            before = held.before(day, starts_ms)
+
+            def complete() -> Iterator[Summary]:
+                yield summarize(_completed_from(held.of_day(day, starts_ms, before), number, starts_ms), [number])
+
+            inputs = key, number, starts_ms, held.fingerprint(before, span)
+            ((runs,),) = self._through_cache(key and self._cache_key(day, *inputs), complete)
+            return runs
+
+        return _without_split_runs(self._through_cache(key, read), completed)
+
+    def _through_cache(self, key: str | None, read: Callable[[], Iterator[Summary]]) -> Iterator[Summary]:
+        if cached := self._cached(key):
+            yield from _decode_summary(cached)
+            return
+        parts, count = list[Summary](), 0
+        for summary in read():
             count += sum(map(len, summary))
             if count <= CACHED_RUNS_MAX:
                 parts.append(summary)
             yield summary
         if count <= CACHED_RUNS_MAX:
             self._store(key, parts)
+
+    def table(self, day: int, name: object, compute: Callable[[], pa.Table]) -> pa.Table:
+        """See `DayIndex`."""
+        key = self._cache_key(day, "table", self._identity, name)
+        if cached := self._cached(key):
+            return pa.ipc.open_stream(msgspec.msgpack.decode(cached)).read_all()
+        rows, sink = compute(), pa.BufferOutputStream()
+        with pa.ipc.new_stream(sink, rows.schema) as writer:
+            writer.write_table(rows)
+        self._store(key, sink.getvalue().to_pybytes())
+        return rows
 
     def keys(self, day: int) -> list[str]:
         """All keys of a day. This is cheaper than its runs, and shared by all reports."""
@@ -148,6 +198,9 @@ class Summaries:
     def readings_of(self, measure: int, run: Run) -> list[Reading]:
         """The distinct readings in the run of a counter, in order."""
         rows = self._values_of(run.first_ms // DAY_MS, run.key)
+        if split_column(measure) in rows.column_names and pc.any(rows[split_column(measure)]).as_py():
+            day, held = run.first_ms // DAY_MS, self._held[measure]
+            rows = held.of_day(day, [run.key], held.before(day, [run.key]))
         times, values = rows["time"], rows[str(measure)]
         bounds = [pc.greater_equal(times, run.first_ms), pc.less_equal(times, run.last_ms)]
         bounds += [pc.greater_equal(values, run.first), pc.less_equal(values, run.last)]
@@ -172,6 +225,29 @@ class Summaries:
         return hashlib.sha256(msgspec.msgpack.encode(("report", day, fingerprint, inputs))).hexdigest()
 
 
+def _without_split_runs(
+    summaries: Iterable[Summary], completed: Callable[[int, dict[str, int]], list[Run]]
+) -> Iterator[Summary]:
+    """Replace the remaining runs of each key that has a split one. `completed` takes the times at which they begin."""
+    replaced = defaultdict[int, set[str]](set)  # by measure
+    for summary in map(list, summaries):
+        for number, runs in enumerate(summary):
+            split = {run.key for run in runs if run.doubt == "split"} - replaced[number]
+            replaced[number] |= split
+            if replaced[number]:
+                summary[number] = [run for run in runs if run.key not in replaced[number]]
+            if split:
+                starts_ms = {run.key: run.first_ms for run in reversed(runs) if run.key in split}
+                summary[number] += completed(number, starts_ms)
+        yield summary
+
+
+def _completed_from(rows: pa.Table, number: int, starts_ms: dict[str, int]) -> pa.Table:
+    """The completed rows of a measure from the start of each key on."""
+    firsts_ms = pa.array(starts_ms.values()).take(pc.index_in(rows["key"], pa.array(starts_ms.keys())))
+    return rows.filter(pc.greater_equal(rows["time"], firsts_ms)).drop_columns(split_column(number))
+
+
 class _Dividers(NamedTuple):
     """A run ends before a longer gap, before each of the `periods`, and after each reading within them."""
 
@@ -190,17 +266,17 @@ def _dividers(day: range, edges: Sequence[int], measure: MeasureSpec, timeline: 
 
 
 def _summarize(
-    rows: pa.Table, measures: Sequence[MeasureSpec], slots: Sequence[pa.Array], dividers: _DividersOf
+    rows: pa.Table, measures: Sequence[MeasureSpec], slots: Mapping[int, pa.Array], dividers: _DividersOf
 ) -> Summary:
+    """The runs of the measures whose numbers are in `slots`."""
     keys, times = rows["key"].combine_chunks(), rows["time"].combine_chunks()
     common = {"key": keys, "time": times, "key_number": _numbered(_changes(keys))}
     common |= {name: rows[name].combine_chunks() for name in (UNCERTAIN, NEVER_COPY, RETAINED)}
-    if LABELS in rows.column_names:
-        common[LABELS] = rows[LABELS].combine_chunks()
+    common |= {name: rows[name].combine_chunks() for name in (LABELS, EXPIRY) if name in rows.column_names}
     instants = pc.or_(_changes(common["key_number"]), _changes(times))
     summary = Summary()
-    for number, measure in enumerate(measures):
-        values = rows[str(number)].combine_chunks()
+    for number in slots:
+        measure, values = measures[number], rows[str(number)].combine_chunks()
         is_foreign = pc.is_inf(values).fill_null(False)
         values = pc.if_else(is_foreign, math.nan, values) if is_foreign.true_count else values
         readings = pa.table(common | {"value": values, "foreign": is_foreign, "slot": slots[number]})
@@ -240,7 +316,7 @@ def _runs(columns: dict[str, pa.Array], measure: MeasureSpec, dividers: _Divider
     before = _shifted(values)
     elapsed_ms = pc.subtract(times, _shifted(times))
     states = pc.is_nan(values).cast(pa.int8()).fill_null(2)
-    constants = [columns[name] for name in ("key_number", "slot", LABELS) if name in columns]
+    constants = [columns[name] for name in ("key_number", "slot", LABELS, EXPIRY) if name in columns]
     doubts = _doubts(columns, before, elapsed_ms, measure)
     breaks = _is_divided(columns, elapsed_ms, partial(dividers, measure))
     breaks = reduce(pc.or_, map(_changes, [*constants, states, doubts]), breaks)
@@ -267,8 +343,9 @@ def _runs(columns: dict[str, pa.Array], measure: MeasureSpec, dividers: _Divider
     ends = [column.take(indices) for indices in (firsts, lasts) for column in (times, values)]
     named = pa.array(get_args(Doubt)).take(doubts.take(firsts))
     fields = [columns["key"].take(firsts), labels, *ends, totals[f"inner_{function}"], named]
-    if measure.kind == "increase":
-        fields.append(totals["rate_max"])
+    fields.append(totals["rate_max"] if measure.kind == "increase" else pa.repeat(0.0, len(firsts)))
+    if EXPIRY in columns:
+        fields.append(columns[EXPIRY].take(lasts))
     return list(map(Run, *(item.to_pylist() for item in fields)))
 
 

@@ -32,8 +32,6 @@ _NOTE_WARNINGS: dict[tuple[NoteKind, ...], str] = {
     ("divided",): "a counter's readings are too far apart for the periods, shifts or bands in {}, "
     "so its increase is an estimate",
     ("partial",): "an incomplete interval may hide a higher peak in {}",
-    ("split",): "readings have only some of the fields of a measure in {}, so it may be wrong; send the fields "
-    "together, or measure one and group `by` the others; if a device has no such field, exclude it with `key`",
     ("unpriced",): "a price is missing from {}",
     ("straddling",): "the interval of a total spans several periods in {}; choose longer periods",
 }
@@ -183,6 +181,9 @@ def warnings_of(report: ReportSpec, tally: Tally, cells: Table, *, has_other_per
     for key, interval_ms in islice(sparse, 1):
         interval = span(round(interval_ms / 1000))
         yield f"{key or report.topic} has good readings only every {interval}, which exceeds `hold`"
+    mixed = (item.measure.name for totals in tally.groups.values() for item in totals if item.mixes_devices)
+    for name in dict.fromkeys(mixed):
+        yield f"`{name}` is empty in the rows of several devices; add `key` to `by`, or set `total: sum` to add them up"
     expected_empty = summed_names(report.measures) if has_other_periods else ()
     for name in (measure.name for measure in report.uncompared.measures if measure.is_derived and cells.rows):
         index = cells.position(name) or 0

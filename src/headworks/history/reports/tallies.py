@@ -79,9 +79,10 @@ def tally(
             timelines=timelines,
             cache=history.cache,
             identity=(history.version, zone, [replace(item, prices=()) for item in report.measures], selection),
+            expired=history.expiry.states or (),
         )
         ledger = Ledger(report, views, grouping, summaries, history.expiry.before_ms)
-        for summary in summaries.of_states(history.expiry.states or ()):
+        for summary in summaries.of_states():
             ledger.resume(summary)
         yield from Scan(report, history.days.numbers, summaries, ledger).run()
         expired_keys = _expired_keys(filter(ledger.was_steady, timelines.keys), history, summaries)

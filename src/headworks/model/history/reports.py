@@ -101,6 +101,16 @@ class MeasureSpec(msgspec.Struct, frozen=True):
         return [self.expression] if self.lag else []
 
     @property
+    def sums_rows(self) -> bool:
+        """Whether it is a formula with `total: sum`."""
+        return self.kind == "formula" and self.total == "sum"
+
+    @property
+    def is_per_device(self) -> bool:
+        """Whether it has no value for several devices together, like a temperature."""
+        return self.kind == "last" and self.total != "sum"
+
+    @property
     def counts_events(self) -> bool:
         """Whether only the readings count, and not the time between them."""
         return self.kind in ("sum", "count")
@@ -178,7 +188,12 @@ def compared_names(measures: Iterable[MeasureSpec]) -> set[str]:
 
 def summed_names(measures: Iterable[MeasureSpec]) -> set[str]:
     """The formulas with `total: sum`, which exist only for the declared periods, and the measures that use them."""
-    return _with_dependents(measures, lambda measure: measure.total == "sum")
+    return _with_dependents(measures, lambda measure: measure.sums_rows)
+
+
+def per_device_names(measures: Iterable[MeasureSpec]) -> set[str]:
+    """The last values that are not added up, and the measures that use them."""
+    return _with_dependents(measures, lambda measure: measure.is_per_device)
 
 
 def charged_names(measures: Sequence[MeasureSpec]) -> set[str]:
