@@ -25,6 +25,7 @@ SAME_KEYS = {"AppAlerts": "Alerts", **dict.fromkeys(("Class", "Service", "Task",
 NOT_IN_A_SPEC = {
     "Platform.version": "has no effect",
     "Console.insecure": "only permits the other settings",
+    "AlertRule.hold_fields": "has no effect",
     "Sasl.insecure": "only permits the other settings",
     "Platform.app": "selects the app that is compared",
     "Unit.nodes": "is part of a replicated service's definition; see test_setting_changes.py",

@@ -45,7 +45,7 @@ def stages_of_rules(file: Declared, rules: Mapping[str, AlertRule]) -> Iterator[
             full_name, when, until, settings.for_, settings.silent_for or 0.0,
             settings.key, settings.by, settings.forget_after, severity=settings.severity, message=settings.message,
             labels=tuple(settings.labels), has_variables=has_variables,
-            calendar=build_windows(file, (*path, "calendar"), settings.calendar), hold_fields=settings.hold_fields,
+            calendar=build_windows(file, (*path, "calendar"), settings.calendar),
         )  # fmt: skip
         if problem := next(_problems(settings.model_copy(update=samples)), None):
             key, message, hint = problem
@@ -98,8 +98,6 @@ def _problems(rule: AlertRule) -> Iterator[tuple[str, str, str]]:
             yield "until" if rule.until else "for", "`for` and `until` require `when`", "remove it"
         if rule.silent_for < SILENT_S_MIN:
             yield "silent_for", f"`silent_for` must be at least {SILENT_S_MIN:g}s", ""
-    if rule.hold_fields and not rule.when:
-        yield "hold_fields", "`hold_fields` requires `when`", "remove it"
     if 0 < rule.forget_after <= (rule.silent_for or rule.for_):
         yield "forget_after", "a key would be forgotten before its alert", "use a longer duration, such as `30d`"
     if len(rule.message) > MESSAGE_CHARS_MAX:

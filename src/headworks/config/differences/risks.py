@@ -159,7 +159,6 @@ _RULES = (
     _Rule(rf"{_ALERT_RULE}(topic|by)", _is_changed, "protection", _MISSES_ALARMS),
     _Rule(rf"{_ALERT_RULE}key", lambda _, new: bool(new), "protection", _MISSES_ALARMS),
     _Rule(rf"{_ALERT_RULE}calendar.*", lambda _, new: bool(new), "protection", _MISSES_ALARMS),
-    _Rule(rf"{_ALERT_RULE}hold_fields", _is_unset, "protection", _MISSES_ALARMS),
     _Rule(rf"{_ALERT_RULE}labels", _gains_items, "protection", _MISSES_ALARMS),
     _Rule(rf"{_ALERT_RULE}when", _may_hold_less_often, "protection", _MISSES_ALARMS),
     _Rule(rf"{_ALERT_RULE}for", lambda old, new: (new or 0) > (old or 0), "protection", _MISSES_ALARMS),

@@ -52,7 +52,7 @@ class AlertRule(Section):
         default=[], description="The hours in which the rule raises alarms, in the file's `zone`. Default: always."
     )
     hold_fields: Boolean = Field(
-        default=False, description="A field that a record lacks keeps its latest value from the same device."
+        default=False, description="Has no effect, because a rule always sees all valid fields of a device."
     )
     late: Duration = Field(
         default=0.0, description="How long `latest` waits for the readings of other keys, by default `5s`."

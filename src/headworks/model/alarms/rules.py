@@ -46,7 +46,6 @@ class RuleSpec(msgspec.Struct, frozen=True):
     # `when` and `until` have `${node}` or `${label:NAME}` until the rule starts
     has_variables: bool = False
     calendar: tuple[Window, ...] = ()  # always, if empty
-    hold_fields: bool = False
 
     @property
     def threshold(self) -> tuple[str, float | None]:

@@ -34,11 +34,6 @@ class KeyInterval(msgspec.Struct, array_like=True, gc=False, frozen=True):
         interval_s = max(shorter_s if is_regular else 0, min(gap_s, IRREGULAR_S_MAX))
         return KeyInterval(gap_s, max(self.due_at, round(now + interval_s + _slack_s(interval_s))))
 
-    def due_after(self, at: float) -> float:
-        """When the successor of a record without a verdict is due. One that was not on schedule predicts nothing."""
-        slack_s = _slack_s(self.gap_s)
-        return at + self.gap_s + slack_s if abs(self.due_at - at) <= 2 * slack_s else self.due_at
-
 
 def _slack_s(interval_s: int) -> float:
     return max(JITTER_S, TOLERANCE * interval_s)

@@ -22,7 +22,8 @@ from headworks.model.stage.record_counts import RecordCounts
 from headworks.records.frames import Frame
 from headworks.stage.alarms.alarm_reports import AlarmReports
 from headworks.stage.alarms.alert_rule import BATCH_RECORDS_MIN, AlertRule
-from headworks.stage.alarms.current_values import HISTORY_S, CurrentValues, fetch_rule_start
+from headworks.stage.alarms.current_values import HISTORY_S, CurrentValues, TopicTail, current_values, fetch_rule_start
+from headworks.stage.alarms.device_history import DeviceHistory, fetch_sources
 from headworks.stage.alarms.key_patterns import KeyPatterns, patterns_of
 from headworks.stage.alarms.rule_source import RuleSource
 from headworks.stage.alarms.shared_reports import shared_reports
@@ -89,6 +90,7 @@ class RuleDelivery(StatefulDelivery):
         self._start: SharedStart | None = None  # while the rule is starting
         self._patterns = KeyPatterns()
         self._key_pattern = route.spec.rule.key if route.spec.rule else ""
+        self._by = route.spec.rule.by if route.spec.rule else ""
 
     @property
     def alarms(self) -> Alarms | None:
@@ -120,6 +122,7 @@ class RuleDelivery(StatefulDelivery):
     def _resume(self, known: Mapping[int, Position]) -> None:
         super()._resume(known or self._skip_history())
         self._rule.restore()
+        self._rule.held.history = DeviceHistory(fetch_sources, self._recall)
         self._patterns = patterns_of(self._topic_source.topic_id)
         self._release_current()
         if self._rule.is_starting:
@@ -396,7 +399,14 @@ class RuleDelivery(StatefulDelivery):
         return current
 
     def _new_start(self) -> SharedStart:
-        return SharedStart(self._source.name, self._topic_source.topic_id, self._key_pattern)
+        return SharedStart(self._source.name, self._topic_source.topic_id, self._key_pattern, self._by)
+
+    def _recall(self) -> CurrentValues | None:
+        """A rule that is starting will judge the current values anyway."""
+        if self._rule.is_starting:
+            return None
+        tail = TopicTail(self._by)
+        return current_values(fetch_rule_start(), tail, self._topic_target.client, self._source.name)
 
     def _release_current(self) -> None:
         self._current = self._start = None

@@ -1,7 +1,7 @@
 """Lets the rules that start together share one copy of the current values.
 
 Each of fifty rules would otherwise fetch, decode and hold the values of the whole plant, and the process would keep
-that memory. Rules share a snapshot if they have the same topic and `key` pattern.
+that memory. Rules share a snapshot if they have the same topic, `key` pattern and `by`.
 
 Read next: `current_values.py`.
 """
@@ -48,9 +48,10 @@ _unconfirmed = dict[Hashable, tuple[float, frozenset[str]]]()  # with the time o
 class SharedStart:
     """The requests of one rule. Create it once the rule's position is known. Methods raise Error or OSError."""
 
-    def __init__(self, topic: str, topic_id: str, key_pattern: str) -> None:
+    def __init__(self, topic: str, topic_id: str, key_pattern: str, by: str = "") -> None:
         self._topic, self._topic_id = topic, topic_id
-        self._identity = topic, topic_id, key_pattern
+        self._by = by
+        self._identity = topic, topic_id, key_pattern, by
         self._positioned_at = time.monotonic()
         self.snapshot: Snapshot | None = None
 
@@ -88,7 +89,7 @@ class SharedStart:
         start = fetch_rule_start()
         if not start.is_settled and time.monotonic() < self._positioned_at + UNSETTLED_S_MAX:
             return None
-        tail = tail_of((self._topic, self._topic_id, start.origin))
+        tail = tail_of((self._topic, self._topic_id, start.origin), self._by)
         current = current_values(start, tail, client, self._topic)
         self.snapshot = Snapshot(self._identity, now, start.is_settled, current, tail)
         with _lock:

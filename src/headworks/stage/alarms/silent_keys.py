@@ -29,7 +29,7 @@ def silent_subjects(
         timers.topic.seen_at = min(timers.topic.seen_at, timers.now - quiet_s)
     if not timers.resumed_s:  # no outage has ended, after which each key would get time to report
         timers.resumed_s = -spec.silent_s
-    for key, (record, device, _) in values.items():
+    for key, (record, device, *_) in values.items():
         is_inherited = device.age_s >= spec.silent_s and key_text(key[1:]) in inherited
         if key in entries and not is_inherited:
             continue

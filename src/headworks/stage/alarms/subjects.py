@@ -64,4 +64,4 @@ class Timers(msgspec.Struct, array_like=True):
     serial: int = 0  # of the newest violation
     judged: str = ""  # the digest of the settings with which the rule has judged the current values
     complete: str = ""  # that of the settings whose fields have all occurred in records
-    split: dict[bytes, list[str]] = {}  # some keys of the warning in `split_fields.py`, with their fields
+    unused: dict[bytes, list[str]] = {}  # stored entries have this position

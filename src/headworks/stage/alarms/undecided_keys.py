@@ -39,6 +39,11 @@ class UndecidedKeys:
             if missing := self._measurements.missing_limits(record):
                 self._missing[key] = tuple(missing)
 
+    def revise(self, key: bytes, record: Record, violates: int | None, now: float) -> None:
+        """`observe` again, after held fields have completed the record."""
+        self.forget(key)
+        self.observe(key, record, violates, now)
+
     def _is_due(self, key: bytes, now: float) -> bool:
         if key in self.checked_at:
             return now - self.checked_at[key] >= RECHECK_S

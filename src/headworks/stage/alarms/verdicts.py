@@ -141,6 +141,16 @@ class Evaluator(Sql):
             except Refused:
                 continue
 
+    def subjects(self, records: Sequence[Record]) -> Sequence[bytes]:
+        """The subject of each record. It is empty if the query fails."""
+        batch = Frame.of(records)
+        if not self._spec.by:
+            return subjects_of(batch).keys
+        subjects = [b""] * len(batch)
+        for number, subject, _ in self.evaluate_selected(batch, bytes(value is not None for value in batch.values)):
+            subjects[number] = subject
+        return subjects
+
     def _evaluate_group(self, group: RecordGroup, extents: GroupExtents, codes: bytearray, keys: list[bytes]) -> bool:
         """Set the codes of its records, and their keys if the rule has `by`. Returns false if the query fails."""
         try:

@@ -98,7 +98,7 @@ def test_crossing_the_other_limit_is_a_new_violation():
 
 def test_an_alarm_whose_limit_was_removed_hides_no_other_violation():
     rule = Rule(when=RANGE)
-    assert rule.send({"c": 99, "high": 80, "low": 10}, {"c": 40, "low": 10}) == ["firing"]
+    assert rule.send({"c": 99, "high": 80, "low": 10}, {"c": 40, "high": None, "low": 10}) == ["firing"]
     assert rule.send({"c": 5, "low": 10}, {"c": 40, "low": 10}) == ["resolved"]
     assert [(item.limit, item.peak, item.outcome) for item in rule.violations()] == [
         (80, 99, "superseded"),
