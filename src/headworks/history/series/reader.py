@@ -286,7 +286,7 @@ class SeriesReader:
             return []
         parts = validity.valid_parts(run, next_ms)
         if run.last_ms in self.period and run is not validity.state and (not parts or parts[0][0] > run.last_ms):
-            parts.insert(0, (run.last_ms, min(run.last_ms + 1, next_ms)))  # it is valid at its own instant
+            parts.insert(0, (run.last_ms, run.last_ms))
         kind = validity.timeline.timing_at(run.last_ms).kind
         return [Segment(*part, value, run.last_ms, kind) for part in parts]
 

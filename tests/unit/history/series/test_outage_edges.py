@@ -27,14 +27,15 @@ def seconds(method, parts):
 
 @pytest.mark.parametrize("evidence_age_ms", [0, 1000, 45_000])
 @pytest.mark.parametrize("outage_ms", [7600, 60_000], ids=["quick restore", "frozen worker"])
-def test_each_reading_counts_and_the_outage_does_not(history, tmp_path, evidence_age_ms, outage_ms):
+def test_the_time_between_readings_counts_and_the_outage_does_not(history, tmp_path, evidence_age_ms, outage_ms):
     rows = readings((PERIOD.start, STOP), (STOP + outage_ms, PERIOD.stop))
     history.archive(*rows)
     spans = (PERIOD.start, STOP - evidence_age_ms), (STOP + outage_ms, at(3))
     parts = segments(history, Signal("a", "v"), PERIOD, sources=[source(*spans)])
     changes = Changes(PERIOD, float)
     changes.add(parts)
-    assert changes.values_at(row["time"] for row in rows) == [row["v"] for row in rows]
+    held = [row for row in rows if not evidence_age_ms or row["time"] != STOP - 200]  # nothing shows how long it lasted
+    assert changes.values_at(row["time"] for row in held) == [row["v"] for row in held]
     expected = [not 60 <= second < 60 + outage_ms // 1000 for second in range(180)]
     assert seconds("mean", parts) == seconds("last", parts) == expected
 
