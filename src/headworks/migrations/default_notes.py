@@ -13,6 +13,7 @@ from headworks.connector_api.stage_ends import has_end
 from headworks.errors import Error, Refused
 from headworks.foundation.plaintext import crosses_network, has_credentials, hosts_of
 from headworks.foundation.postgresql_tls import has_tls_mode, servers_of
+from headworks.model.alarms.thresholds import fields_in
 from headworks.model.cluster.placement import may_move
 from headworks.model.scheduling.triggers import Data
 from headworks.model.specs import DEFAULT_RETENTION_S, PlatformSpec, TopicSpec, UnitSpec
@@ -110,6 +111,9 @@ _UNITS: dict[str, Callable[[UnitSpec], object]] = {
     "backups include its local targets, and grow accordingly. To omit one, exclude its path.": _has_target_outside_home,
     "invalid readings no longer count in its results or raise its alarms. `hw stage recompute` corrects results.": (
         _computes_with_readings
+    ),
+    "the rule combines the valid fields of separate messages, and judges the current values once more.": (
+        lambda unit: unit.stage and unit.stage.rule and len(set(fields_in(unit.stage.rule.when))) > 1
     ),
     "a late record is skipped once the file is applied. To process it, set `state: {late: process}`.": (
         _processes_late_records

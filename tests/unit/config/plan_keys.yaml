@@ -37,7 +37,6 @@
   set: {topic: u, when: c > 2, for: 1m, until: c < 0, key: k*, labels: line=2, by: site, forget_after: 9d, severity: info, message: hot}
 - {section: AlertRule, at: alerts.rules.hot, with: {topic: t, silent_for: 1m}, set: {silent_for: 2m}}
 - {section: AlertRule, at: alerts.rules.hot, with: {topic: t, when: "c > latest('k', 'c', '1m')"}, set: {late: 5s}}
-- {section: AlertRule, at: alerts.rules.hot, with: {topic: t, when: c > 1 and d > 1}, set: {hold_fields: true}}
 - {section: AlertRule, app: true, at: alerts.rules.hot, with: {topic: t, when: c > 1}, set: {node: any}}
 - section: Backup
   at: backup

@@ -205,7 +205,7 @@ def test_each_field_has_its_own_interval(history, is_one_load):
     timelines = Timelines(load_sources(history.snapshot().journal.timings, "t"), "t")
     of_fields = [timelines.of("a", fields=frozenset([name])) for name in ("v", "total")]
     assert [timeline.timing_at(DAY_1).interval_s for timeline in of_fields] == [3600, 86_400]
-    assert daily(history, "v + total")[0] == (45, 0.0416)  # the reading after an hour lacks `total`
+    assert daily(history, "v + total")[0] == (472.5 - 7.5, 0.9687)  # each field is held for its own interval
 
 
 def test_the_changes_of_one_field_do_not_extend_another(history):

@@ -195,6 +195,7 @@ def test_the_notes_name_the_units_whose_results_change(home: Path) -> None:
         "each violation needs its": "alert-scrap, quality/alert-waste",
         "the list keeps its rows ": "ovens, quality/dryers",
         "a value such as `OVER` i": "copy",
+        "the rule combines the va": "alert-scrap, quality/alert-waste",
         "a late record is skipped": "total",
         "invalid readings no long": "alert-scrap, quality/alert-waste, total",
         "new files are private. F": "copy",

@@ -30,7 +30,7 @@ def test_an_outage_ends_a_value_unless_the_source_recovers_its_messages(recovery
 
 @pytest.mark.parametrize(
     ("reading", "expected"),
-    [(60.5, []), (64.9, []), (65, [(65, 150)]), (119.9, [(119.9, 150)])],
+    [(60.5, []), (64.9, []), (65, [(65, 150)]), (119.9, [(120, 150)])],
     ids=["before the crash", "from a fast clock", "recovered", "from a slow clock"],
 )
 def test_readings_within_an_outage(reading, expected):

@@ -15,7 +15,14 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from headworks.history.files.file_names import DAY_MS
-from headworks.history.files.invalid_rows import has_invalid, has_quality, is_retained, is_void, trace_columns
+from headworks.history.files.invalid_rows import (
+    has_invalid,
+    has_quality,
+    is_retained,
+    is_uncertain,
+    is_void,
+    trace_columns,
+)
 from headworks.history.files.row_groups import ANY_KEY
 from headworks.history.files.series_keys import record_key, series_keys
 from headworks.history.reports.lifetimes import lifetime_of
@@ -127,10 +134,10 @@ class HeldFields:
 
     def _states(self, rows: pa.Table, columns: dict[str, pa.Array]) -> dict[str, pa.Array]:
         """A bad record, such as a last will, also ends the fields that it lacks."""
-        of_value = pc.if_else(has_quality(rows, "uncertain"), _UNCERTAIN, _GOOD)
-        of_value = pc.if_else(is_void(rows, self._polled_keys), _INVALID, of_value)
-        is_bad, is_ignored, states = has_quality(rows, "bad"), is_retained(rows), dict[str, pa.Array]()
+        is_bad, has_void_values = has_quality(rows, "bad"), is_void(rows, self._polled_keys)
+        is_ignored, states = is_retained(rows), dict[str, pa.Array]()
         for name in self._signals:
+            of_value = pc.if_else(has_void_values, _INVALID, pc.if_else(is_uncertain(rows, [name]), _UNCERTAIN, _GOOD))
             of_null = pc.if_else(pc.or_(is_bad, has_invalid(rows, [name])), _INVALID, None)
             state = pc.if_else(columns[name].is_valid(), of_value, of_null)
             states[_state_column(name)] = pc.if_else(is_ignored, None, state)

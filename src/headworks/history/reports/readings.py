@@ -3,7 +3,7 @@
 A value is a finite number, NaN for a bad reading, or null if the row says nothing about the measure. It is infinite
 for a bad record without the measure's fields, which the device may not have at all.
 
-A row is *split* if it has only some of a measure's fields. The others may have arrived in another row.
+A row is *split* if it has only some of a measure's fields. `held_fields.py` adds the others.
 """
 
 import re

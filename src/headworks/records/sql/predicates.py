@@ -17,7 +17,6 @@ ABOVE, BELOW = 1, -1
 _ORDERING = re.compile(r"(?<![-<>])[<>]=?(?![<>])")
 _OTHER_OPERATOR = re.compile(r"(?<![<>])=|<>|\b(?:is|in|not|like|glob|regexp|match|between|isnull|notnull)\b")
 _BETWEEN = re.compile(r"\b(not\s+)?between\b")
-_HANDLES_NULL = re.compile(r"\b(?:is|isnull|notnull|coalesce|ifnull)\b", re.IGNORECASE)
 _LIMIT_NAME = re.compile(
     r"(?:^|_)(?:hi|high|lo|low|max|min|upper|lower|limit|threshold|setpoint)(?:$|_)", re.IGNORECASE
 )
@@ -56,25 +55,6 @@ class Predicate:
     def holds(self, true: Collection[int]) -> bool:
         """The result if exactly the comparisons with these indexes are true."""
         return _holds(self._root, true)
-
-    def required_fields(self) -> set[frozenset[str]]:
-        """For each way to satisfy the condition, the case-folded fields that one record must have.
-
-        `a > 1 and (b > 1 or c > 1)` needs `a` and `b`, or `a` and `c`. A comparison that handles nulls needs none.
-        """
-        return self._required_fields(self._root)
-
-    def _required_fields(self, node: _Junction | int) -> set[frozenset[str]]:
-        if isinstance(node, int):
-            comparison = self.comparisons[node]
-            return {frozenset(() if _HANDLES_NULL.search(comparison.sql) else map(str.casefold, comparison.fields))}
-        operands = map(self._required_fields, node.operands)
-        if not node.needs_all:
-            return set[frozenset[str]]().union(*operands)
-        terms = {frozenset[str]()}
-        for operand in operands:
-            terms = set(sorted({left | right for left in terms for right in operand}, key=sorted)[:COMPARISONS_MAX])
-        return terms
 
     def _parse(self, text: str, depth: int, *, is_negated: bool) -> _Junction | int:
         text = text.strip()

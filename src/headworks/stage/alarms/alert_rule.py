@@ -10,7 +10,6 @@ A rule that is new or has changed also judges the current values (`current_value
 only changes may never send again. An invalid reading raises and ends no alarm (`invalid_readings.py`).
 
 A retained message has an unknown age, so it counts only for a key without a live reading, and ends no alarm.
-
 A late record is skipped, unless `late_runs.py` finds that the clock of its key was set back.
 
 Read next: `rule_delivery.py`, which drives the timers; `system/alarms/rule_conditions.py`, which raises the conditions.
@@ -20,7 +19,7 @@ import heapq
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
-from itertools import chain
+from itertools import chain, compress
 from math import inf
 
 import msgspec
@@ -56,7 +55,7 @@ from headworks.stage.alarms.current_values import (
     with_other_shapes,
 )
 from headworks.stage.alarms.frame_subjects import SUBJECT_PREFIX, shortened, subject_of, subjects_of, timed_records
-from headworks.stage.alarms.held_fields import HELD_PREFIX, HeldFields
+from headworks.stage.alarms.held_fields import HELD_PREFIX, HeldFields, held_names
 from headworks.stage.alarms.key_filter import KeyFilter, cleared
 from headworks.stage.alarms.key_patterns import KeyPatterns
 from headworks.stage.alarms.key_times import ENTRY as _TIMES
@@ -68,7 +67,6 @@ from headworks.stage.alarms.other_keys import with_latest, without_latest
 from headworks.stage.alarms.rule_hours import OFF_HOURS, RuleHours, Span
 from headworks.stage.alarms.rule_store import store_for, subject_settings
 from headworks.stage.alarms.silent_keys import silent_subjects
-from headworks.stage.alarms.split_fields import SplitFields
 from headworks.stage.alarms.subjects import TIMED_KEYS_MAX, UNTIMED, KeySubject, Timers
 from headworks.stage.alarms.undecided_keys import UndecidedKeys
 from headworks.stage.alarms.verdicts import (
@@ -92,6 +90,7 @@ from headworks.stage.alarms.violations import (
     event_time,
     held_for_ms,
     note_peak,
+    raised,
     restart,
 )
 from headworks.stage.notices import Notices
@@ -114,10 +113,11 @@ class AlertRule:
     def __init__(self, spec: RuleSpec, topic: str, *, late_s: float = 0.0) -> None:
         self._expressions_digest = spec.expressions_digest
         spec, self.latest = without_latest(spec, late_s)
+        self._held_names = held_names(spec, self.latest)
         self._spec, self._topic, self._sql = spec, topic, Evaluator(spec)
         settings = subject_settings(spec, topic, spec.by)
         self.store = store_for(spec, topic)
-        self._definition = digest(*settings, self._expressions_digest, spec.listed_labels, str(spec.hold_fields))
+        self._definition = digest(*settings, self._expressions_digest, spec.listed_labels, str(bool(self._held_names)))
         self._judged_at: float | None = None  # during `judge_current`, whose records are older than their transitions
         self._hours = RuleHours(spec.calendar)
         self._labelled = LabelledKeys(spec) if spec.labels else None
@@ -143,9 +143,7 @@ class AlertRule:
         of_query = self._sql.warning_except_fields if self.timers.complete == self._definition else self._sql.warning
         texts = of_query, self._keys.warning, self._samples.warning, self._notices, self._clocks_set_back
         of_latest = self.latest.warning if self.latest else ""
-        return "; ".join(
-            filter(None, map(str, (self._split.warning, self._undecided.warning, of_latest, unmatched, *texts)))
-        )
+        return "; ".join(filter(None, map(str, (self._undecided.warning, of_latest, unmatched, *texts))))
 
     @property
     def undecided(self) -> tuple[int, ...]:
@@ -175,7 +173,6 @@ class AlertRule:
         names = [(_KEY + name.encode(), name) for name in retired_at]
         names += [(key, name) for key in subjects if (name := key_text(key[1:])) in retired_at]
         keys = {key for key, name in names if self._last_arrival(key) <= retired_at[name]}
-        self._held.forget(*keys)
         return [transition for key in sorted(keys) for transition in self._forget(key)]
 
     def _last_arrival(self, key: bytes) -> float:
@@ -203,7 +200,7 @@ class AlertRule:
         if is_valid:
             self.store.put(_TOPIC, _encode(replace(old, has_matched=False)))
         else:
-            HeldFields(self._spec, self._sql, self.store, old).clear()
+            HeldFields(self._spec, self._held_names, self._sql, self.store, old).clear()
             self.store.put(_TIMES, None)
             self.store.put(_TOPIC, _encode(Timers(KeySubject(), serial=old.serial)))
 
@@ -215,8 +212,7 @@ class AlertRule:
         self._saved_at = self.timers.now
         self.timers.has_matched |= self.has_subjects()
         self._times = KeyTimes(self.store)
-        self._held = HeldFields(self._spec, self._sql, self.store, self.timers)
-        self._split = SplitFields(self._spec, self.timers)
+        self.held = HeldFields(self._spec, self._held_names, self._sql, self.store, self.timers)
         self._restored_ms = dict(self._times.by_key) if self.is_starting else {}
         self.is_current = False  # whether records are applied as they arrive, and not from a backlog
         self._recovered = set[bytes]()  # stored only because their alarm is still listed
@@ -243,20 +239,21 @@ class AlertRule:
 
     def judge_current(self, current: CurrentValues) -> list[Record]:
         """Judge the keys that have sent nothing since `restore`. The rule must have read all of these records."""
-        current = self._held.merged(current)
         values, batch = current.values, current.frame
         if batch is None or self._spec.forget_s or self._measurements.invalid.needs_rating:
             values = [value for value in values if not 0 < self._spec.forget_s <= value.device.age_s]
             batch = Frame(self._measurements.invalid.all_rated([value.record for value in values]))
-        excluded = with_other_shapes(batch, self._excluded_by_labels(batch))
+        subjects = self._sql.subjects(batch)
+        excluded = with_other_shapes(subjects, self._excluded_by_labels(batch))
         transitions = self._drop(subject_of(batch[number]) for number in excluded if not self._spec.by)
         decided = dict[bytes, tuple[CurrentValue, Verdict]]()
-        selected = cleared(self._keys.select(batch, self.timers), excluded | invalidated(batch)) if batch else b""
+        excluded |= invalidated(batch, subjects, self._spec.by)
+        selected = cleared(self._keys.select(batch, self.timers), excluded) if batch else b""
         is_rated = batch is not current.frame
         for number, key, verdict in self._sql.evaluate_selected(batch, selected):
-            self._split.observe(key, batch[number])
             if verdict != (None, None) or not self._spec.when or key not in decided:
                 decided[key] = values[number]._replace(record=batch[number]) if is_rated else values[number], verdict
+        self.held.merge(decided, compress(zip(subjects, batch, strict=True), selected))
         self._judged_at = self._backlog_until = time.time()
         self._unconfirmed = current.unconfirmed
         if self._spec.when:
@@ -286,7 +283,7 @@ class AlertRule:
         if verdict == (None, None) and key not in self.store.entries:  # a device without the rule's fields
             return []
         record, newest_ms = value.record, self._times.newest_ms(key)
-        was_judged = newest_ms != self._restored_ms.get(shortened(key), 0) and not self._spec.hold_fields
+        was_judged = newest_ms != self._restored_ms.get(shortened(key), 0) and not value.is_merged
         if value.device.is_overdue or was_judged or (RETAINED in record.headers and newest_ms):
             return []
         if is_late(order_ms(record), newest_ms):
@@ -312,7 +309,7 @@ class AlertRule:
         return [transition]
 
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
-        records = self._measurements.invalid.all_rated(self._held.completed(records))
+        records = self._measurements.invalid.all_rated(records)
         if self.latest is not None:
             records = [with_latest(record, self.latest) for record in records]
         transitions, failed = list[Record](), dict[int, str]()
@@ -327,20 +324,23 @@ class AlertRule:
             if not batch.has_markers:
                 verdicts = self._sql.evaluate_batch(batch, cleared(self._keys.select(batch, self.timers), excluded))
                 numbers = self._notable_records(verdicts, batch)
-                self._split.observe_batch(verdicts, batch)
+                self.held.note_healthy(verdicts, batch, numbers)
                 self._times.note_healthy(verdicts, batch, numbers, self.timers.now)
+                if self._measurements.has_limit_fields:
+                    self._undecided.observe_batch(verdicts, records, self.timers.now)
                 if ignored := verdicts.indexes(IGNORED):
                     outcomes["filtered"] = ignored
         for number in numbers:
             record = records[number]
             if is_marker(record):
                 self._times.clear()
+                self.held.clear()
                 subjects = [key for key in self.store.entries if key.startswith(_KEY)]
                 transitions += [item for key in subjects for item in self._forget(key)]
                 continue
             try:
                 if verdicts and (verdict := VERDICTS.get(verdicts.codes[number])):
-                    result = self._apply_evaluated(verdicts.subjects.keys[number], record, verdict)
+                    result = self._apply_completed(verdicts.subjects.keys[number], record, verdict)
                 else:
                     result = "filtered" if number in excluded else self._apply(partition, record)
             except Refused as error:
@@ -350,8 +350,6 @@ class AlertRule:
                 transitions += result
             else:
                 outcomes.setdefault(result, []).append(number)
-        if verdicts and self._measurements.has_limit_fields:
-            self._undecided.observe_batch(verdicts, records, self.timers.now)
         self._times.limit(self._timed_keys_max)
         self._save_timers(is_urgent=bool(transitions) or self.timers.has_matched != had_matched)
         return Result(transitions, failed, outcomes)
@@ -364,7 +362,7 @@ class AlertRule:
     def can_skip(self) -> bool:
         """Whether the rule supports `skip`. Its cost for a record is then small and bounded."""
         is_plain = self._sql.plain_limits is not None and self._sql.takes_batches and self._labelled is None
-        adds_fields = self.latest is not None or self._measurements.invalid.needs_rating or self._spec.hold_fields
+        adds_fields = self.latest is not None or self._measurements.invalid.needs_rating
         return is_plain and not adds_fields and (self.timers.has_matched or not self._spec.key)
 
     def skip(self, whole: Frame, patterns: KeyPatterns) -> RecordCounts | None:
@@ -374,14 +372,14 @@ class AlertRule:
         if not (batch := patterns.narrowed(whole, self._spec.key) if self._spec.key else whole):
             return RecordCounts(received=len(whole), filtered=len(whole))
         is_untracked = not self._spec.key and subjects_of(batch).distinct.isdisjoint(self.store.entries)
-        if is_untracked and self._sql.is_unrelated(batch):
+        if is_untracked and self._sql.is_unrelated(batch) and not self.held.concerns(batch):
             return RecordCounts(received=len(whole), delivered=len(whole))
         is_part = batch is not whole and patterns.is_exact(self._spec.key)
         selected = b"\1" * len(batch) if is_part else self._keys.select(batch, self.timers)
         verdicts = self._sql.evaluate_batch(batch, selected)
         if self._notable_records(verdicts, batch):
             return None
-        self._split.observe_batch(verdicts, batch)
+        self.held.note_healthy(verdicts, batch, ())
         self._times.note_healthy(verdicts, batch, (), self.timers.now)
         self._times.limit(self._timed_keys_max)
         delivered = len(batch) - verdicts.codes.count(IGNORED)
@@ -405,7 +403,7 @@ class AlertRule:
             return verdicts.indexes(UNEVALUATED, *VERDICTS)
         subjects = verdicts.subjects
         notable = {subjects.keys[number] for number in verdicts.indexes(UNEVALUATED, *VIOLATING)} | subjects.disordered
-        notable |= self.store.entries.keys() - self._recovered
+        notable |= (self.store.entries.keys() - self._recovered) | self.held.irregular(verdicts, batch)
         notable.update([_KEY + key for key in chain(self._late_keys, self._clocks_set_back)])
         notable.update(subjects.keys[number] for number in batch.retained)
         if timed := timed_records(batch, subjects, verdicts.mask(*DECISIVE)):
@@ -423,8 +421,13 @@ class AlertRule:
             return "filtered"
         key, verdict = self._sql.evaluate(record)
         self._undecided.observe(key, record, verdict.violates, self.timers.now)
-        self._split.observe(key, record, verdict.violates)
-        return self._apply_evaluated(key, record, verdict)
+        return self._apply_completed(key, record, verdict)
+
+    def _apply_completed(self, key: bytes, record: Record, verdict: Verdict) -> list[Record] | Outcome:
+        if (completed := self.held.completed(key, record)) is not record:
+            _, verdict = self._sql.evaluate(completed)
+            self._undecided.revise(key, completed, verdict.violates, self.timers.now)
+        return self._apply_evaluated(key, completed, verdict)
 
     def _apply_evaluated(self, key: bytes, record: Record, verdict: Verdict) -> list[Record] | Outcome:
         verdict = self._measurements.screened(record, verdict)
@@ -562,7 +565,7 @@ class AlertRule:
         self._clocks_set_back.add(key[1:], run.last_ms, self.timers.now - run.last_at)
         self._late_keys.observe(key[1:], is_late=False)
         self._times.set_back(key, run.last_ms)
-        self._held.set_back(key, run.last_ms)
+        self.held.set_back(key, run.last_ms)
         subject.late, subject.since_ms = None, UNTIMED
         self._put(key, subject)
         return transitions
@@ -703,12 +706,12 @@ class AlertRule:
                     subject.fired_at, subject.violation = 0.0, None
                     del self._listed_at[key]
                 self._put(key, subject)
-        self._held.forget_silent(now)
+        self.held.forget_silent(now)
         self._undecided.update_warning(timers.now)
         if self._sql.has_seen_all_fields:
             timers.complete = self._definition
         self._times.save(timers.now)
-        self._save_timers(is_urgent=self._split.update_warning(self._times.interval))
+        self._save_timers()
         self._detailed = heapq.nsmallest(DETAILED_MAX, listed, key=lambda pair: (pair[1].fired_at, pair[0]))
         kept = self.alarm_keys if len(self._latest) > DETAILED_MAX else self.store.entries
         self._latest = {key: record for key, record in self._latest.items() if key in kept}
@@ -729,7 +732,7 @@ class AlertRule:
         self._recovered.discard(key)
         self._times.forget(key)
         self._undecided.forget(key)
-        self._split.forget(key)
+        self.held.forget(key)
         if stored and (subject := _decode(stored)).is_firing:
             return [self._toggle(key, subject, time.time(), outcome=outcome)]
         return []
@@ -771,18 +774,13 @@ class AlertRule:
         return Record(None if key == _TOPIC else key[1:] or None, msgspec.json.encode(value))
 
     def _begin_violation(self, key: bytes, subject: KeySubject, wall_at: float) -> None:
-        """The ID depends on the first record, so that reading a topic again adds no episodes."""
         begun, now = subject.pending or Violation(since_at=wall_at), time.time()
         if not self._spec.when:
             begun = replace(begun, since_at=wall_at)
         subject.pending, subject.violation = None, begun
         self.timers.serial = max(self.timers.serial + 1, int(now * 1000))
         self._listed_at.pop(key, None)
-        alarm = self._alarm(key, subject)
-        id = digest(self._spec.name, key.hex(), str(begun.since_at), str(begun.offset))
-        subject.violation = replace(
-            begun, id=id, serial=self.timers.serial, key=alarm.key, text=alarm.text, raised_at=round(now, 3)
-        )
+        subject.violation = raised(begun, self._spec.name, key, self._alarm(key, subject), self.timers.serial, now)
         self._report(subject.violation)
 
     def _end_violation(self, subject: KeySubject, wall_at: float, outcome: str) -> None:

@@ -8,7 +8,8 @@ Read next: `AlertRule.judge_current`, and `signals/current_values.py` for the ot
 
 import threading
 import time
-from collections.abc import Hashable
+from collections.abc import Hashable, Sequence
+from hashlib import blake2b
 from math import inf
 from typing import NamedTuple
 from weakref import WeakValueDictionary
@@ -16,12 +17,14 @@ from weakref import WeakValueDictionary
 import msgspec
 
 from headworks.foundation.sizes import first_few
+from headworks.model.alarms.rules import RuleSpec
 from headworks.model.signals.current_values import PATH, KnownDevice, RuleStart
 from headworks.records.doubtful_readings import headers_of_poll
 from headworks.records.event_order import RETAINED, is_late, order_ms
 from headworks.records.frames import Frame
 from headworks.records.truncation import marker_indexes
 from headworks.signals.readings import quality_of
+from headworks.stage.alarms.verdicts import Evaluator
 from headworks.stage.signals.device_time import arrival_ms_of
 from headworks.stage.signals.topic_tail import NewestRecords, batches_between, edge_offsets
 from headworks.streams.client.interface import END, START, KafkaClient
@@ -31,6 +34,7 @@ from headworks.unit.calls import Endpoint, call_once
 HISTORY_S = 300.0  # the age of the oldest record that counts as recent
 RECENT_OFFSETS_MAX, OFFSETS_MAX = 20_000, 2_000_000  # that are read, over all partitions
 TIMEOUT_S, BRIEF_TIMEOUT_S = 20.0, 2.0
+DIGEST_BYTES = 8  # of a subject
 
 
 class CurrentValue(NamedTuple):
@@ -39,6 +43,7 @@ class CurrentValue(NamedTuple):
     record: Record
     device: KnownDevice
     is_ordered: bool = False
+    is_merged: bool = False  # from several records
 
 
 class CurrentValues(NamedTuple):
@@ -55,9 +60,13 @@ class CurrentValues(NamedTuple):
 
 
 class TopicTail:
-    """The rules of a topic often start together, and then read its end only once."""
+    """The rules of a topic often start together, and then read its end only once.
 
-    def __init__(self) -> None:
+    With `by`, the records of each subject are kept apart, as if they had different keys.
+    """
+
+    def __init__(self, by: str = "") -> None:
+        self.by = Evaluator(RuleSpec("", by=by)) if by else None
         self._lock = threading.Lock()
         self._newest = NewestRecords()
         self._offsets: dict[int, int] = {}
@@ -77,19 +86,30 @@ class TopicTail:
                 if markers := marker_indexes(records):
                     self._newest.records.clear()
                     records = records[max(markers) + 1 :]
-                self._newest.add(records)
+                self._newest.add(_with_subjects(records, self.by.subjects(records)) if self.by else records)
                 self._offsets[batch.partition] = batch.following
-            return dict(self._newest.records)
+            if self.by is None:
+                return dict(self._newest.records)
+            return {identity: _without_subject(record) for identity, record in self._newest.records.items()}
+
+
+def _with_subjects(records: Sequence[Record], subjects: Sequence[bytes]) -> list[Record]:
+    digests = (blake2b(subject, digest_size=DIGEST_BYTES).digest() for subject in subjects)
+    return [record._replace(key=digest + (record.key or b"")) for record, digest in zip(records, digests, strict=True)]
+
+
+def _without_subject(record: Record) -> Record:
+    return record._replace(key=(record.key or b"")[DIGEST_BYTES:] or None)
 
 
 _tails = WeakValueDictionary[Hashable, TopicTail]()
 _tails_lock = threading.Lock()
 
 
-def tail_of(identity: Hashable) -> TopicTail:
+def tail_of(identity: Hashable, by: str) -> TopicTail:
     """The tail of a topic, which lasts as long as a rule refers to it."""
     with _tails_lock:
-        return _tails.setdefault(identity, TopicTail())
+        return _tails.setdefault((identity, by), TopicTail(by))
 
 
 def fetch_rule_start(*, with_devices: bool = True) -> RuleStart:
@@ -104,7 +124,8 @@ def fetch_rule_start(*, with_devices: bool = True) -> RuleStart:
 def current_values(start: RuleStart, tail: TopicTail, client: KafkaClient, topic: str) -> CurrentValues:
     """Combine the device table with the end of the topic."""
     known = {(item.key.encode(), item.shape): item for item in start.records}
-    newest = tail.read(client, topic, is_recent=start.origin != "topic")
+    is_in_table = start.origin == "devices" and tail.by is None  # it has only the last subject of each key
+    newest = tail.read(client, topic, is_recent=is_in_table or start.origin == "recent")
     for identity, item in known.items():
         if not item.is_retained and identity in newest and RETAINED in newest[identity].headers:
             del newest[identity]
@@ -139,25 +160,25 @@ def current_values(start: RuleStart, tail: TopicTail, client: KafkaClient, topic
     return CurrentValues(values, start.inherited, unread, start.unconfirmed, Frame([value.record for value in values]))
 
 
-def with_other_shapes(frame: Frame, indexes: set[int]) -> set[int]:
-    """The indexes of all records whose key has its newest record among `indexes`."""
-    newest = _newest_indexes(frame)
-    return {index for index, key in enumerate(frame.keys) if newest[key] in indexes} if indexes else set()
+def with_other_shapes(subjects: Sequence[bytes], indexes: set[int]) -> set[int]:
+    """The indexes of all records whose subject has its newest record among `indexes`."""
+    newest = _newest_indexes(subjects) if indexes else {}
+    return {index for index, subject in enumerate(subjects) if newest[subject] in indexes} if indexes else set()
 
 
-def invalidated(frame: Frame) -> set[int]:
-    """The indexes of the records whose key has since sent a bad record of another shape."""
+def invalidated(frame: Frame, subjects: Sequence[bytes], by: str) -> set[int]:
+    """The indexes of the records whose subject has since sent a bad record of another shape."""
 
     def find() -> set[int]:
-        newest = _newest_indexes(frame)
-        older = [index for index, key in enumerate(frame.keys) if newest[key] != index]
-        return {index for index in older if quality_of(frame.values[newest[frame.keys[index]]] or b"") == "bad"}
+        newest = _newest_indexes(subjects)
+        older = [index for index, subject in enumerate(subjects) if newest[subject] != index]
+        return {index for index in older if quality_of(frame.values[newest[subjects[index]]] or b"") == "bad"}
 
-    return frame.once("invalidated", find)
+    return frame.once(("invalidated", by), find)
 
 
-def _newest_indexes(frame: Frame) -> dict[bytes | None, int]:
-    return frame.once("newest", lambda: {key: index for index, key in enumerate(frame.keys)})
+def _newest_indexes(subjects: Sequence[bytes]) -> dict[bytes, int]:
+    return {subject: index for index, subject in enumerate(subjects)}
 
 
 def contradiction_warning(keys: list[str]) -> str:

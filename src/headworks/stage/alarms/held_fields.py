@@ -23,11 +23,9 @@ from headworks.model.signals.validity import (
     NON_SIGNALS,
     QUALITY_HEADER,
     QUALITY_NAMES,
-    declared_quality,
     quality_named,
-    quality_of_values,
 )
-from headworks.records.doubtful_readings import inherited_quality, without_missing
+from headworks.records.doubtful_readings import inherited_quality, rating_of, without_missing
 from headworks.records.event_order import HISTORICAL, RETAINED, is_late, order_ms
 from headworks.records.frames import Frame
 from headworks.records.record_groups import RecordGroup
@@ -307,14 +305,15 @@ class HeldFields:
         """A record of bad quality, such as a last will, ends all values of its key."""
         time_ms = 0 if RETAINED in record.headers else order_ms(record)
         fields = decode_fields(without_missing(record).value, decimals=True) or {}
-        quality = inherited_quality(record.headers) or quality_of_values(fields)
-        own = {name: value for name, value in fields.items() if name.casefold() in self._names}
-        if (quality if own else quality_named(declared_quality(fields))) == "bad":
+        rating = rating_of(record)
+        if rating.quality == "bad":
             return {name: Reading(b"{}", time_ms) for name in self._names}
-        return {
-            name.casefold(): Reading(encode_exact({name: value}), time_ms, quality == "uncertain", record.key)
-            for name, value in own.items()
-        }
+        readings = dict[str, Reading]()
+        for name, value in fields.items():
+            if (folded := name.casefold()) in self._names:
+                is_uncertain = rating.of([folded]) == "uncertain"
+                readings[folded] = Reading(encode_exact({name: value}), time_ms, is_uncertain, record.key)
+        return readings
 
     def _with_readings(self, record: Record, readings: _Readings, time_ms: int = 0) -> Record:
         """Add those that are valid at the record's time, or at a later `time_ms`.

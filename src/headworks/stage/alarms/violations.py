@@ -13,6 +13,7 @@ from math import inf
 import msgspec
 from msgspec.structs import replace
 
+from headworks.connector_api.claims import digest
 from headworks.model.alarms.alerts import Occurrence
 from headworks.model.alarms.rules import VIOLATIONS_MAX, Alarm, RuleSpec, Violation
 from headworks.model.signals.device_values import UNSET_BEFORE_MS
@@ -61,6 +62,12 @@ def begun_by(record: Record, exceeded: Measurement | None, at: float | None = No
         peak=exceeded.value,
         peak_at=at,
     )
+
+
+def raised(begun: Violation, rule: str, subject: bytes, alarm: Alarm, serial: int, now: float) -> Violation:
+    """The ID depends on the first record, so that reading a topic again adds no episodes."""
+    id = digest(rule, subject.hex(), str(begun.since_at), str(begun.offset))
+    return replace(begun, id=id, serial=serial, key=alarm.key, text=alarm.text, raised_at=round(now, 3))
 
 
 def ended(violation: Violation, wall_at: float, outcome: str) -> Violation:
