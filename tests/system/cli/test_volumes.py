@@ -65,7 +65,9 @@ def test_a_directory_volume_is_restored_expired_and_removed() -> None:
         (row,) = listed(old)
         assert (row["state"], row["units"]) == ("ready", ["main/camera"]) and row["used_bytes"] > 0
         assert "used by camera" in old.hw("volume", "rm", "frames", "--yes").err
-        configure(old, "expire: 1s")
+        old.write(CAMERA % "expire: 1s")
+        assert "deletes old files" in old.hw("apply", str(old.folder)).err
+        old.hw("apply", str(old.folder), "--yes").good()
         wait_for(lambda: not os.listdir(old.home / FRAMES), "expiry")
 
         old.up()
