@@ -100,7 +100,8 @@ class CsvTable:
         self._field_names = {name: [rule.name for rule in rules if rule.path[0] == name] for name in names}
         if not (self._interpreter and self._interpreter.is_fixed):
             self._field_names = {name: fields or [name] for name, fields in self._field_names.items()}
-        self._times, self._options = None, options
+        self._options = options
+        self._times: TimeReader | None = None
         self._is_time_detected = not time_rule
         rows = [row.cells for row in islice(self.layout.rows(self._text), PART_ROWS)]
         sample = {name: [cells[index].strip() for cells in rows] for index, name in enumerate(names)}

@@ -780,7 +780,8 @@ class AlertRule:
         subject.pending, subject.violation = None, begun
         self.timers.serial = max(self.timers.serial + 1, int(now * 1000))
         self._listed_at.pop(key, None)
-        subject.violation = raised(begun, self._spec.name, key, self._alarm(key, subject), self.timers.serial, now)
+        alarm = self._alarm(key, subject)
+        subject.violation = raised(begun, self._spec.name, key, alarm, serial=self.timers.serial, now=now)
         self._report(subject.violation)
 
     def _end_violation(self, subject: KeySubject, wall_at: float, outcome: str) -> None:

@@ -64,7 +64,7 @@ def begun_by(record: Record, exceeded: Measurement | None, at: float | None = No
     )
 
 
-def raised(begun: Violation, rule: str, subject: bytes, alarm: Alarm, serial: int, now: float) -> Violation:
+def raised(begun: Violation, rule: str, subject: bytes, alarm: Alarm, *, serial: int, now: float) -> Violation:
     """The ID depends on the first record, so that reading a topic again adds no episodes."""
     id = digest(rule, subject.hex(), str(begun.since_at), str(begun.offset))
     return replace(begun, id=id, serial=serial, key=alarm.key, text=alarm.text, raised_at=round(now, 3))
