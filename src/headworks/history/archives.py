@@ -24,7 +24,7 @@ lazy from headworks.history.files.journal import read_journal
 lazy from headworks.history.files.origin import stage_origin
 lazy from headworks.history.files.original_files import Head, file_prefix
 lazy from headworks.history.files.row_groups import ANY_TIME
-lazy from headworks.history.files.storage import Storage
+lazy from headworks.history.files.storage import Storage, StoredFile
 lazy from headworks.history.snapshot import ArchiveSnapshot
 lazy from headworks.system.runs.spawn_request import Installation, expand
 
@@ -93,13 +93,17 @@ class ParquetArchive:
             snapshot.list_committed(cluster, topic, head_of)
             yield snapshot
 
-    def expiring(self, now: Moment) -> list[Summary]:
-        """The files with rows that are beyond the target's `retention`."""
+    def summaries(self) -> dict[StoredFile, Summary]:
+        """The files that the stage has written."""
         storage, _ = self._open()
         with storage.reading():
             index = FileIndex(storage)
             summaries = {file: index.summary(file) for file in storage.list_files()}
-        own = {file: summary for file, summary in summaries.items() if summary.is_stage_output}
+        return {file: summary for file, summary in summaries.items() if summary.is_stage_output}
+
+    def expiring(self, now: Moment) -> list[Summary]:
+        """The files with rows that are beyond the target's `retention`."""
+        own = self.summaries()
         expired = expired_files(own, now, duration(self._target.options["retention"]))
         return [own[file] for file in expired if own[file].rows]
 

@@ -17,8 +17,10 @@ from typing import NamedTuple
 
 import msgspec
 
-from headworks.config.differences.risks import Store, shortened_targets, store_at_risk
+from headworks.config.differences.history_risks import detached_topic
+from headworks.config.differences.risks import Store, shortened_targets, stores_at_risk
 from headworks.connector_api.registry import ARCHIVE_KINDS, LOCAL_ARCHIVE_KINDS, parse_address
+from headworks.connector_api.topic_archives import topic_archives
 from headworks.core.cleanup import excess_bytes
 from headworks.errors import Error
 from headworks.foundation.durations import CLOCK_UNSET_BEFORE
@@ -30,7 +32,6 @@ from headworks.host.offsite_status import BackupStatus, read_status
 from headworks.host.output.files import directory_of
 from headworks.model.changes import SettingChange
 from headworks.model.specs import PlatformSpec, TopicSpec, UnitSpec
-from headworks.model.stage.specs import without_topic_options
 from headworks.model.supervision.volumes import volume_path
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import END, START
@@ -38,7 +39,8 @@ from headworks.streams.log.reader import Reader
 from headworks.streams.log.segment import LOG, base_offsets, path_of, size_of
 from headworks.streams.log.topic_metadata import partition_directories
 from headworks.system.scheduling.streams_engine import StreamsEngine
-lazy from headworks.history.archives import ParquetArchive
+lazy from headworks.history.archives import ParquetArchive, archive_of_topic
+lazy from headworks.history.files.file_index import Summary
 
 DAY_S = 86_400
 BROKER_TIMEOUT_S = 5.0
@@ -82,6 +84,10 @@ def _days(oldest_s: float, newest_s: float) -> frozenset[int]:
     return frozenset(range(int(oldest_s // DAY_S), int(newest_s // DAY_S) + 1))
 
 
+def _of_files(files: Iterable[Summary]) -> Amount:
+    return _total(Amount(file.size_bytes, _days(file.oldest_ms / 1000, file.newest_ms / 1000)) for file in files)
+
+
 def measure_deletions(
     home: Path, old: PlatformSpec, new: PlatformSpec, settings: Iterable[SettingChange], *, is_local: bool = True
 ) -> list[SettingChange]:
@@ -89,7 +95,7 @@ def measure_deletions(
     stores = _Stores(home, old, new, is_local)
     deletions: list[SettingChange] = []
     for setting in settings:
-        if (store := store_at_risk(setting)) and (amount := str(stores.deleted_from(store, setting.subject))):
+        if amount := str(_total(stores.deleted_from(store, setting) for store in stores_at_risk(setting))):
             deletions.append(setting.deleting(amount))
     return deletions
 
@@ -99,14 +105,14 @@ class _Stores:
         self._home, self._old, self._new, self._is_local = home, old, new, is_local
         self._now = timeline_of(home).now()
 
-    def deleted_from(self, store: Store, subject: str) -> Amount:
-        """`subject` is a topic, unit or volume."""
+    def deleted_from(self, store: Store, setting: SettingChange) -> Amount:
+        subject = setting.subject  # a topic, unit or volume
         measures: dict[Store, Callable[[], Amount]] = {
             "topic age": lambda: self._topic(store, self._new.topics[subject]),
             "topic size": lambda: self._topic(store, self._new.topics[subject]),
             "topic keys": lambda: self._topic(store, self._new.topics[subject]),
             "targets": lambda: _total(self._targets(self._new.units[subject])),
-            "history": lambda: self._history(self._old.units[subject]),
+            "history": lambda: self._history(detached_topic(setting)),
             "log age": lambda: self._old_logs(self._new.units[subject]),
             "log size": lambda: self._excess_logs(self._new.units[subject]),
             "state": lambda: UNKNOWN,
@@ -147,11 +153,17 @@ class _Stores:
             elif was_declared:
                 yield UNKNOWN
 
-    def _history(self, archive: UnitSpec) -> Amount:
-        """The topic's records. Any of them may not be archived yet, and no later one will be."""
-        assert archive.stage is not None
-        topic = TopicSpec(without_topic_options(archive.stage.source))
-        return self._topic("topic keys", topic) if self._is_local else UNKNOWN
+    def _history(self, topic: str) -> Amount:
+        """The files that leave a topic's history. Without any, its records, which the archive has yet to store."""
+        if not self._is_local:
+            return UNKNOWN
+        with suppress(FileNotFoundError):
+            if archive := archive_of_topic(self._home, self._old, topic):
+                archived = _of_files(file for file in archive.summaries().values() if file.rows)
+                if archived.size_bytes:
+                    return archived
+        has_archive = topic in topic_archives(self._new.units.values())
+        return NOTHING if has_archive else self._topic("topic keys", TopicSpec(topic))
 
     def _former_stage(self, unit: UnitSpec) -> UnitSpec | None:
         def position(other: UnitSpec) -> str:
@@ -168,7 +180,7 @@ class _Stores:
             return NOTHING
         except Error:  # the secrets of a new stage may not exist yet
             return UNKNOWN if was_declared else NOTHING
-        return _total(Amount(file.size_bytes, _days(file.oldest_ms / 1000, file.newest_ms / 1000)) for file in expiring)
+        return _of_files(expiring)
 
     def _old_files(self, paths: Iterable[Path], keep_s: float) -> Amount:
         if not self._is_local:

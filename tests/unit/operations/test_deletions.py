@@ -139,4 +139,20 @@ def test_ending_the_history_of_a_topic_in_use_needs_confirmation(tmp_path: Path,
         log.partition("readings").write([Record(b"k", os.urandom(100_000), (), 5)], now_ms=5)
         log.flush()
     assert amounts(tmp_path, old + writer, new + writer) == ["up to 100 kB"]
-    assert amounts(tmp_path, old + writer, "") == []
+
+
+@pytest.mark.parametrize(
+    "new",
+    [
+        "stages: {z: {from: t, to: 'parquet:z/'}}",
+        "stages: {s: {from: u, to: 'parquet:a/'}}",
+        "stages: {s: {from: t, to: 'parquet:b/'}}",
+        "",
+    ],
+)
+def test_detaching_archived_files_from_a_history_needs_confirmation(tmp_path: Path, new: str) -> None:
+    topics = "topics: {t: {}, u: {}}\n"
+    old = "stages: {s: {from: t, to: 'parquet:a/'}, z: {from: t, to: 'parquet:z/'}}"
+    assert amounts(tmp_path, topics + old, topics + new) == []
+    Archive(tmp_path / "a").write(ago(101), ago(100))
+    assert [amount.partition(",")[0] for amount in amounts(tmp_path, topics + old, topics + new)] == ["2 days"]

@@ -51,7 +51,7 @@ lazy from headworks.config import Loaded, Plan, load, settings
 lazy from headworks.config import explain as explained
 lazy from headworks.config import plan as compare
 lazy from headworks.config.differences.adopted_topics import ActualTopics, newly_declared, with_adoption_risks
-lazy from headworks.config.differences.risks import store_at_risk
+lazy from headworks.config.differences.risks import stores_at_risk
 lazy from headworks.config.inline_secrets import mask_settings, mask_value
 lazy from headworks.config.known_secrets import redactor_for_plan
 lazy from headworks.config.outbound import pending_outbound
@@ -243,7 +243,7 @@ def apply(cli: CliContext, /, path: str | None, more: tuple[str, ...], token: st
             hint="nothing was changed; run `hw plan` again",
         )
     consent = consent_of(cli, yes=options["yes"])
-    deletions = check_config(client, loaded.spec)[1] if any(map(store_at_risk, planned.settings)) else []
+    deletions = check_config(client, loaded.spec)[1] if any(map(stores_at_risk, planned.settings)) else []
     if deletions:
         consent.require(unconfirmed(deletions))
     prepare_home(cli, loaded)

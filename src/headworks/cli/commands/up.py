@@ -69,7 +69,7 @@ lazy from headworks.cli.init_process import continue_in_child
 lazy from headworks.config import Loaded, Plan, plan
 lazy from headworks.config.differences.adopted_topics import with_adoption_risks
 lazy from headworks.config.differences.divisions import DIVISION_CHANGES
-lazy from headworks.config.differences.risks import store_at_risk
+lazy from headworks.config.differences.risks import stores_at_risk
 lazy from headworks.config.known_secrets import redactor_for_plan
 lazy from headworks.core.config_history import rolled_back
 lazy from headworks.core.releases.deployed_apps import from_files
@@ -245,7 +245,7 @@ def review_while_stopped(cli: CliContext, spec: PlatformSpec, consent: Consent) 
     with suppress(*LOOKUP_ERRORS):  # the platform reports unreadable files
         if topic_location.read(cli.home).engine(spec.engines.get("streams") or "embedded").startswith("embedded"):
             settings = with_adoption_risks(settings, topics_in_files(cli.home, set(spec.topics)), spec.topics)
-    deletions = measure_deletions(cli.home, old, spec, settings) if any(map(store_at_risk, settings)) else []
+    deletions = measure_deletions(cli.home, old, spec, settings) if any(map(stores_at_risk, settings)) else []
     if deletions:
         consent.require(unconfirmed(deletions))
     notable = [setting for setting in with_amounts(settings, deletions) if _is_notable(setting)]

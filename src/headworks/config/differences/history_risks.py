@@ -1,18 +1,19 @@
 """Marks the changes after which a topic's history no longer has the files that were archived so far."""
 
+import re
 from collections.abc import Iterable
 from pathlib import PurePath
 
 from msgspec.structs import replace
 
-from headworks.config.differences.risks import ENDS_HISTORY
 from headworks.connector_api.registry import LOCAL_ARCHIVE_KINDS
 from headworks.connector_api.topic_archives import topic_archives
 from headworks.model.changes import SettingChange
 from headworks.model.specs import PlatformSpec, UnitSpec
-from headworks.model.stage.specs import Address, is_topic, without_topic_options
+from headworks.model.stage.specs import Address, is_topic
 from headworks.names import short
 
+_DETACHED = re.compile(r"the history of (\S+) loses")
 _DECISIVE_KEYS = {"from", "to", "sql", "fields", "format", "command", "plugin", "directory", "formerly", "node"}
 
 
@@ -27,17 +28,16 @@ def with_history_risks(changes: Iterable[SettingChange], old: PlatformSpec, new:
         causes = [index for subject in subjects for index, change in enumerate(marked) if change.subject == subject]
         causes.sort(key=lambda index: _DECISIVE_KEYS.isdisjoint(marked[index].key.split(".")))
         warning = f"the history of {topic} loses the rows that {short(unit.full_name)} has archived; its files stay"
-        if successor is None and _is_in_use(topic, new):
-            warning = f"{ENDS_HISTORY} {topic}; the files stay, but its other records will expire"
         for index in causes[:1]:
             change = marked[index]
             marked[index] = replace(change, risk="data", warning="; ".join(filter(None, [change.warning, warning])))
     return marked
 
 
-def _is_in_use(topic: str, platform: PlatformSpec) -> bool:
-    stages = (unit.stage for unit in platform.units.values() if unit.stage)
-    return topic in platform.topics or any(topic in map(without_topic_options, stage.targets) for stage in stages)
+def detached_topic(setting: SettingChange) -> str:
+    """The topic whose history a setting of a plan detaches, if there is any."""
+    match = _DETACHED.search(setting.warning)
+    return match[1] if match else ""
 
 
 def _files_of(unit: UnitSpec, target: Address) -> tuple[object, ...]:

@@ -7,6 +7,7 @@ from contextlib import suppress
 from functools import cache
 from typing import Any, Literal, NamedTuple
 
+from headworks.config.differences.history_risks import detached_topic
 from headworks.config.differences.limits import Limits
 from headworks.connector_api.registry import SCHEMES
 from headworks.foundation.addresses import strip_credentials
@@ -19,7 +20,6 @@ Store = Literal[
     "topic age", "topic size", "topic keys", "targets", "history", "log age", "log size", "state", "volume", "backups",
     "home",
 ]  # fmt: skip
-ENDS_HISTORY = "ends the history of"  # in the warning of a change that leaves a topic without its archive
 _UNIT = r"(?:services|tasks|stages)\.[^.]+\."
 _PROXY = rf"(?:{_UNIT}proxy|console\.https)\."
 _TOPIC = r"topics\..+\."
@@ -219,14 +219,13 @@ def risk_of(key: str, old: Any, new: Any) -> tuple[Risk | None, str]:
     return None, ""
 
 
-def store_at_risk(setting: SettingChange) -> Store | None:
-    """The data that a setting of a plan deletes, if there is any."""
-    if ENDS_HISTORY in setting.warning:
-        return "history"
+def stores_at_risk(setting: SettingChange) -> list[Store]:
+    """The data that a setting of a plan deletes or detaches."""
+    stores: list[Store] = ["history"] if detached_topic(setting) else []
     for pattern, rule in zip(_patterns(), _RULES, strict=True) if setting.risk == "data" else ():
         if pattern.fullmatch(setting.key) and rule.warning in setting.warning:
-            return rule.store
-    return None
+            return [*stores, rule.store] if rule.store else stores
+    return stores
 
 
 def risk_of_removal(section: str, unit: UnitSpec) -> tuple[Risk | None, str]:

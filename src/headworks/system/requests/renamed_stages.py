@@ -5,17 +5,20 @@
 
 import posixpath
 import re
+from collections import Counter
 from collections.abc import Mapping
+from fnmatch import fnmatchcase
 
 from headworks.connector_api.registry import SOURCES, TARGETS, connector_by_prefix, parse_address
 from headworks.core.scheduling.trigger_queues import abandoned_queues
 from headworks.errors import Refused
 from headworks.model.specs import UnitSpec
-from headworks.model.stage.specs import SHARED, Address, StageSpec, without_topic_options
+from headworks.model.stage.specs import SHARED, Address, without_topic_options
 from headworks.names import short, split_app
 
 Ways = dict[tuple[str, str, str, str], UnitSpec]
 _CREDENTIALS = re.compile(r"(?<=://)(?:\$\{[^}]*\}|[^/?@])*+@")
+_NAME_OPTION = re.compile(r"[?&]name=([^&]+)")
 _STORES = {
     name: target
     for name, target in TARGETS.items()
@@ -53,27 +56,36 @@ def _check_triggers(old: Mapping[str, UnitSpec], new: Mapping[str, UnitSpec]) ->
 
 
 def _check_device_names(old: Mapping[str, UnitSpec], new: Mapping[str, UnitSpec]) -> None:
-    """Rules, reports and the history know a single device by the name of its stage."""
-    removed = {
-        (unit.app, unit.stage.source): unit
-        for name, unit in old.items()
-        if name not in new and unit.stage and _names_its_device(unit.stage)
-    }
-    for name, unit in new.items():
-        if name not in old and unit.stage and (former := removed.get((unit.app, unit.stage.source))):
-            raise Refused(
-                f"cannot rename the stage {short(former.full_name)} to {short(name)}: its name is the key of its "
-                "readings, which rules and reports would no longer find",
-                hint=f"to keep the key, add `name={former.name}` to the options in `from`; to change it, "
-                f"add `name={unit.name}`",
-                code="renamed_stage",
-            )
+    """Rules, reports and the history know a single device by its key: the option `name`, or else its stage's name."""
+    former_devices, devices = _single_devices(old), _single_devices(new)
+    keys = {key for key, _ in devices.values()}
+    patterns = {unit.stage.rule.name: unit.stage.rule.key for unit in new.values() if unit.stage and unit.stage.rule}
+    for address, (key, unit) in devices.items():
+        former_key, former = former_devices.get(address, (key, unit))
+        if former_key in keys:
+            continue
+        change = f"change the key of the readings of {short(former.full_name)} from {former_key} to {key}"
+        keep = f"to keep the key, add `name={former_key}` to the options in `from`"
+        for rule, pattern in patterns.items():
+            if pattern and fnmatchcase(former_key, pattern) and not fnmatchcase(key, pattern):
+                hint = f"{keep}; or change the `key` of the rule, and of your reports and dashboards"
+                raise Refused(f"cannot {change}: the rule {rule} would miss them", hint=hint, code="renamed_stage")
+        if unit.name != former.name and unit.stage and not _NAME_OPTION.search(unit.stage.source):
+            hint = f"{keep}; to begin a new history, add `name={key}`"
+            raise Refused(f"cannot {change} by renaming the stage", hint=hint, code="renamed_stage")
 
 
-def _names_its_device(stage: StageSpec) -> bool:
-    source = connector_by_prefix(SOURCES, stage.source)
-    has_option = source is not None and "name" in source.options
-    return has_option and not stage.devices and not re.search(r"[?&]name=", stage.source)
+def _single_devices(units: Mapping[str, UnitSpec]) -> dict[tuple[str, str], tuple[str, UnitSpec]]:
+    """The key and the stage of each device without a list, by its app and its address without options."""
+    devices = dict[tuple[str, str], tuple[str, UnitSpec]]()
+    counts = Counter[tuple[str, str]]()
+    for unit in units.values():
+        source = unit.stage and connector_by_prefix(SOURCES, unit.stage.source)
+        if unit.stage and source and "name" in source.options and not unit.stage.devices:
+            option, address = _NAME_OPTION.search(unit.stage.source), (unit.app, unit.stage.source.partition("?")[0])
+            devices[address] = option[1] if option else unit.name, unit
+            counts[address] += 1
+    return {address: device for address, device in devices.items() if counts[address] == 1}
 
 
 def _check_replaced(before: Ways, now: Ways, *, only_same_records: bool = False) -> None:

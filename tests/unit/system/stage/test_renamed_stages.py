@@ -3,6 +3,7 @@
 import pytest
 
 from headworks.errors import Refused
+from headworks.model.alarms.rules import RuleSpec
 from headworks.model.specs import UnitSpec
 from headworks.model.stage.specs import StageSpec
 from headworks.system.requests.renamed_stages import check_renamed
@@ -59,9 +60,19 @@ def test_a_rename_does_not_change_the_key_of_a_device_by_accident(source):
         return {f"main/{name}": UnitSpec("main", name, "service", ("x",), "/plant", stage=stage)}
 
     for renamed in (poller("meter"), poller("meter", formerly="device")):
-        with pytest.raises(Refused, match="its name is the key") as refused:
+        with pytest.raises(Refused, match="from device to meter by renaming") as refused:
             check_renamed(poller("device"), renamed)
         assert "`name=device`" in refused.value.hint
     check_renamed(poller("device"), poller("meter", "&name=device"))
     check_renamed(poller("device", "&name=tank"), poller("meter", "&name=tank", formerly="device"))
     check_renamed(poller("meter", formerly="device"), poller("meter", formerly="device"))
+
+    def rule(key):
+        stage = StageSpec("readings", ("alerts.high",), rule=RuleSpec("high", "kw > 1", key=key))
+        return {"main/alert-high": UnitSpec("main", "alert-high", "service", ("x",), "/plant", stage=stage)}
+
+    for before, after in ((poller("device"), "&name=meter"), (poller("meter", "&name=device"), "")):
+        with pytest.raises(Refused, match="the rule high would miss them"):
+            check_renamed(before | rule("dev*"), poller("meter", after) | rule("dev*"))
+        for key in ("meter", "*e*", ""):
+            check_renamed(before | rule("dev*"), poller("meter", after) | rule(key))

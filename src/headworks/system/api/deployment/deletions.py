@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from headworks.config.differences.risks import store_at_risk
+from headworks.config.differences.risks import stores_at_risk
 from headworks.host.process_log import log
 from headworks.model.changes import SettingChange, unconfirmed, with_amounts
 from headworks.model.releases.releases import Release
@@ -55,7 +55,7 @@ def confirmed(
 def _measure(
     home: str, old: PlatformSpec, new: PlatformSpec, settings: Sequence[SettingChange], is_local: bool
 ) -> list[SettingChange]:
-    at_risk = [setting for setting in settings if store_at_risk(setting)]
+    at_risk = [setting for setting in settings if stores_at_risk(setting)]
     if not at_risk:
         return []
     command, request = [sys.executable, "-P", "-m", PROGRAM, home], msgspec.json.encode((old, new, at_risk, is_local))
