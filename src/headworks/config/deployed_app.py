@@ -21,6 +21,7 @@ import msgspec
 from headworks.config.building.build_env import resolve_build_env
 from headworks.config.building.declared import Declared
 from headworks.config.building.divided_files import check_divided_files
+from headworks.config.building.equal_keys import check_equal_keys
 from headworks.config.building.host_checks import Checks
 from headworks.config.installation import installed
 from headworks.config.loading import Loading, LoadingApp
@@ -264,6 +265,10 @@ class _AppLoading(Loading):
         check_shared_data(self.units.values(), self.around.platform.units)
         if self.settings is not None and not self.settings.per_node_files:
             check_divided_files(self.units.values(), self.settings.shared, self.constants["data_dir"], self.around.home)
+        if self.around.has_nodes:
+            runs_here = any(self.may_run_here(unit) for _, unit in self.units.values())
+            unseen = set[str]() if runs_here else self.topics.keys() - self.topics_around
+            check_equal_keys(self.units.values(), self.topics, unseen)
 
     def may_run_here(self, unit: UnitSpec) -> bool:
         return self.around.may_run_here(unit)

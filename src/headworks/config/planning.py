@@ -241,7 +241,7 @@ def _topic_settings(topic: TopicSpec) -> dict[str, Any]:
     fields = msgspec.structs.asdict(topic)
     schema = topic.schema
     settings = {f"settings.{name}": value for name, value in topic.settings.items()}
-    del fields["origin"], fields["schema"], fields["settings"], fields["fixed_retention"]
+    del fields["origin"], fields["schema"], fields["settings"], fields["fixed_retention"], fields["common_keys"]
     schema_keys = {} if schema is None else {"schema": schema.version, "compatibility": schema.compatibility}
     if schema is not None:
         schema_keys |= {
@@ -251,6 +251,8 @@ def _topic_settings(topic: TopicSpec) -> dict[str, Any]:
     fields["retention_s"] = "forever" if topic.retention_s is None else duration_text(topic.retention_s)
     if topic.fixed_retention:
         fields["retention_s"] += " (explicit)"
+    if topic.common_keys:
+        fields["per_node"] = "false (explicit)"
     fields["retention_bytes"] = None if topic.retention_bytes is None else size_text(topic.retention_bytes)
     fields["backoff_s"] = duration_text(topic.backoff_s)
     named = {_TOPIC_KEYS.get(name, name): value for name, value in fields.items()}

@@ -127,6 +127,9 @@ _UNITS: dict[str, Callable[[UnitSpec], object]] = {
     "imported rows get the time of their time column. Files beyond the topic's retention need `hw topic load`.": (
         lambda unit: re.search(r"\btopic produce\b[^;&|]* --csv\b", " ".join(unit.command))
     ),
+    "if its nodes can send equal keys, its next deployment needs `per_node` on the shared topic.": (
+        lambda unit: unit.node and unit.node.every and unit.stage and "shared:" in " ".join(unit.stage.targets)
+    ),
     "if the unit uses `shared` paths or `${data_dir}`, its next deployment needs `per_node_files: true`.": (
         lambda unit: not unit.stage and unit.node and (unit.node.every or may_move(unit.node))
     ),
@@ -139,6 +142,7 @@ _TOPICS: dict[str, Callable[[TopicSpec], object]] = {
     "the time limit waits for declared readers. To delete by a date, set `strict: true` in `retention`.": (
         lambda topic: topic.retention_s is not None and not topic.has_default_retention
     ),
+    "a window by `key` mixes the nodes, and is refused until it groups by `hw-node` too.": lambda topic: topic.per_node,
     "a `retention` with only `size` loses its time limit when it is applied. Add `time: 7d` to keep it.": (
         lambda topic: topic.retention_bytes is not None and topic.retention_s == DEFAULT_RETENTION_S
     ),

@@ -387,6 +387,8 @@ class TopicSpec(msgspec.Struct, frozen=True):
     device_labels: tuple[str, ...] = ()
     # a key identifies a device only together with the origin of the record
     per_node: bool = False
+    # `per_node: false` is explicit, so a key is one device whichever node sends it
+    common_keys: bool = False
 
     @property
     def has_default_retention(self) -> bool:

@@ -43,6 +43,7 @@ class TopicLabels(NamedTuple):
     topics: tuple[str, ...] = ()  # the topic and those that it is derived from, nearest first
     per_node: bool = False  # a key identifies a device only together with the origin of the record
     dated: Mapping[str, Sequence[DatedLabels]] = {}  # all rows of the keys that have dates; `listed` has the current
+    common_keys: bool = False  # a key is declared to be one device, whichever node sends it
 
     def of(self, key: str, record_fields: Mapping[str, Any]) -> Labels:
         """The labels of a record. A list takes precedence over a field."""
@@ -93,9 +94,10 @@ def topic_labels(units: Iterable[UnitSpec], topics: Iterable[TopicSpec], topic: 
             elif is_topic(source := _topic_in(stage.source)) and source not in lineage:
                 lineage.append(source)
     per_node = any(declared[name].per_node for name in lineage if name in declared)
+    common_keys = not per_node and any(declared[name].common_keys for name in lineage if name in declared)
     for key, rows in dated.items():  # it may have moved to another stage
         rows += [DatedLabels(ALWAYS, others[key]) for others in undated if key in others]
-    return TopicLabels(listed, tuple(dict.fromkeys(fields)), tuple(lineage), per_node, dict(dated))
+    return TopicLabels(listed, tuple(dict.fromkeys(fields)), tuple(lineage), per_node, dict(dated), common_keys)
 
 
 @lru_cache(maxsize=32)

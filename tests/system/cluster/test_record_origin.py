@@ -9,7 +9,7 @@ from support.machines import machines
 from support.waiting import wait_for
 
 FIELD = """
-topics: {buffer: {}, readings: {}, totals: {}}
+topics: {buffer: {}, readings: {%s}, totals: {}}
 stages:
   uplink: {from: buffer, to: "shared:readings", node: {every: {role: edge}}}
   totals:
@@ -43,7 +43,8 @@ def status(site):
 
 def test_origins_shared_keys_and_late_nodes():
     with machines("hub", "north", "south", edges=("north", "south")) as (hub, north, south):
-        deploy(hub, "field", FIELD % "1s").good()
+        assert "several nodes can send equal keys" in deploy(hub, "field", FIELD % ("", "1s")).err
+        deploy(hub, "field", FIELD % ("per_node: false", "1s")).good()
         for count, station in enumerate((north, south, north), 1):
             send(station, "--header", "hw-node=south")
             wait_for(lambda count=count: len(records(hub, "readings")) == count)
@@ -61,8 +62,9 @@ def test_origins_shared_keys_and_late_nodes():
         hub.hw(*shlex.split(advice[1]), "--yes", "--force").good()  # the window may have no row of north
         assert total(hub, "south") == 101
 
-        deploy(hub, "field", FIELD % "1d", release="2").good()
+        deploy(hub, "field", FIELD % ("per_node: true", "1d"), release="2").good()
         south.hw("down").good()
         hub.hw("node", "rm", "south", "--force").good()  # its last check-in may precede the delivery
         send(north, n=1000)
         wait_for(lambda: total(hub, "north") > 1000, "a window without the removed node")
+        wait_for(lambda: "both write the key" not in status(hub), "separate devices")

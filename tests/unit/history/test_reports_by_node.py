@@ -4,7 +4,9 @@ import pytest
 
 from headworks.connector_api.lists.device_lists import pack
 from headworks.signals.labels import TopicLabels
-from support.reports import DAY, HOUR, MemoryCache, cells_of, local, measure, report_of
+from headworks.signals.mixed_keys import mixed_periods
+from support.reports import DAY, HOUR, MemoryCache, cells_of, local, measure, objects, of_rows, report_of
+from support.spans import sampled, source
 
 START = local("2026-03-02")
 PER_NODE = TopicLabels(per_node=True)
@@ -46,3 +48,31 @@ def test_a_backlog_restores_the_total_and_the_coverage(history):
     assert totals(history, (), "coverage", **options) == [(144, 0.75)]
     history.archive(*meter("south", 0, 10, range(13, 25)))
     assert totals(history, (), "coverage", **options) == [(264, 1)]
+
+
+def test_the_totals_of_a_key_that_two_nodes_collect_are_marked(tmp_path):
+    rows = [*meter("north", 0, 1, range(49)), *meter("north", 0, 2, range(49), "other")]
+    rows += meter("south", 70, 10, range(30, 49))
+    sources = [
+        source((START, START + 2 * DAY), keys=("meter", "other"), timing=sampled(3600), origin="north"),
+        source((START + 30 * HOUR, START + 2 * DAY), keys=("meter",), timing=sampled(3600), origin="south"),
+    ]
+    report = report_of(measure("max"), by=("key",))
+    result = of_rows(rows, report, range(START, START + 2 * DAY), tmp_path, sources=sources)
+    assert [row["notes"] for row in objects(result.cells)] == ["", "", "several nodes", ""]
+    assert "`per_node: true`" in result.warnings[0]
+
+
+@pytest.mark.parametrize(
+    ("origins", "start", "expected"),
+    [
+        (("north", "south"), HOUR, {"a": [range(HOUR, DAY)]}),
+        (("", "south"), HOUR, {"a": [range(HOUR, DAY)]}),
+        (("north", "south"), DAY - 1000, {}),  # the device has moved
+        (("north", "north"), HOUR, {}),
+        (("", ""), HOUR, {}),
+    ],
+)
+def test_a_key_is_mixed_only_while_two_nodes_collect_it(origins, start, expected):
+    sources = [source((0, DAY), origin=origins[0]), source((start, 2 * DAY), origin=origins[1], keys=("a", "b"))]
+    assert mixed_periods(sources, bool) == expected

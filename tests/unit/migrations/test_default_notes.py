@@ -38,6 +38,11 @@ def noted(home, unit=None, **settings):
         (replace(SERVICE, streams="kafka://k?password=p"), stage(streams="kafka://k?password=p"), "uses_topics"),
         (replace(SERVICE, node=NodeChoice()), replace(SERVICE, node=NodeChoice(("a",))), "per_node_files"),
         (
+            stage(target="shared:out", node=NodeChoice(every=True)),
+            stage(target="shared:out", node=NodeChoice(("a",))),
+            "`per_node`",
+        ),
+        (
             replace(SERVICE, health=Probe("http", "https://api/ok", headers=SECRET_HEADER)),
             replace(SERVICE, health=Probe("http", "https://127.0.0.1/ok", headers=SECRET_HEADER)),
             "a check sends a secret",

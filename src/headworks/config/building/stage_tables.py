@@ -11,7 +11,7 @@ from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.schema.stages import Stage, StageState
 from headworks.connector_api.declaration import UNRESOLVED
 from headworks.connector_api.lookups import LOOKUPS, parse_lookup
-from headworks.model.cluster.origin import QUALIFIED_KEY_SQL
+from headworks.model.cluster.origin import NODE_HEADER, QUALIFIED_KEY_SQL
 from headworks.model.specs import TopicSpec
 from headworks.model.stage.specs import StageSpec, StateSpec
 from headworks.records.sql.text import LONE_WINDOW_FUNCTION, has_lone_window_function
@@ -19,6 +19,7 @@ lazy from headworks.records.sql.state import LAST_OUTPUT, PREVIOUS
 lazy from headworks.records.sql.statements import state_references
 
 _TABLE = re.compile(r"(?!(records|previous|last_output)$|sqlite_)[a-z_][a-z0-9_]{0,63}", re.ASCII)
+_BY_KEY = re.compile(r"\bgroup\s+by\b[^;]*\bkey\b|\bselect\s+key\b.*\bgroup\s+by\s+1\b", re.IGNORECASE | re.DOTALL)
 _REFERENCE = re.compile(r"\$\{[^}]*\}")
 
 
@@ -73,12 +74,17 @@ def with_late_default(stage: StageSpec, settings: StageState | None, sql: str) -
 
 
 def check_state_per_node(declared: Declared, stage: StageSpec, sql: str) -> None:
-    """Refuse state by key if the source is a `per_node` topic, whose keys do not identify a device."""
+    """Refuse state or windows by key if the source is a `per_node` topic, whose keys do not identify a device."""
     state = state_references(sql, stage.lookups)
     if state.is_per_key or state.latest:
         message = f"the state of a key would mix the nodes of `{stage.source}`, which is `per_node`"
         hint = f"read the output of a stage with `select {QUALIFIED_KEY_SQL} as key, * from records`"
         declared.refuse(("from",), message, hint)
+    elif (
+        stage.window_s and _BY_KEY.search(sql) and NODE_HEADER not in sql and not declared.context.report.is_registered
+    ):
+        message = f"the window of a key would mix the nodes of `{stage.source}`, which is `per_node`"
+        declared.refuse(("from",), message, f"select `{QUALIFIED_KEY_SQL} as key`, and group by that expression")
 
 
 def check_lookup_topics(declared: Declared, stage: StageSpec, topics: Mapping[str, TopicSpec]) -> None:

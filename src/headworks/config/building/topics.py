@@ -104,6 +104,7 @@ def _topic(declared: Declared, name: str, settings: Topic, home: str | None) -> 
         schema=None if settings.record is None else _schema(declared, name, settings.record, home),
         accepts=tuple(sorted(set(settings.accepts))),
         device_labels=tuple(dict.fromkeys(settings.device_labels)),
+        common_keys="per_node" in settings.model_fields_set and not settings.per_node,
         origin=str(location),
         settings={},
     )

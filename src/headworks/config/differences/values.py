@@ -59,6 +59,7 @@ _KEYS: dict[str, dict[str, str]] = {
     },
     "TopicSpec": {
         "retention_s": "retention", "retention_bytes": "retention.size", "fixed_retention": "retention.explicit",
+        "common_keys": "per_node.explicit",
     },
     "TopicSchema": {"text": "file"},
     "BrokerSpec": {"certificate": "tls.certificate", "key": "tls.key"},

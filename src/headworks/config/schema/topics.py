@@ -116,6 +116,6 @@ class Topic(Section):
     )
     per_node: Boolean = Field(
         default=False,
-        description="Each edge node has its own keys, so rules and reports treat the same key from two nodes as two "
-        "devices.",
+        description="Whether the same key from two edge nodes is two devices. An app whose nodes can send equal keys "
+        "to the topic is refused until this is set to either value.",
     )

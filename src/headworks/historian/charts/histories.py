@@ -25,6 +25,7 @@ from headworks.model.specs import PlatformSpec
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.topics.connection import connected
 from headworks.signals.labels import topic_labels
+from headworks.signals.mixed_keys import mixed_periods
 from headworks.signals.moves import Move
 from headworks.signals.timelines import MEMORY_MS, Timelines
 from headworks.streams.client.interface import KafkaClient
@@ -53,12 +54,14 @@ class Location(NamedTuple):
     topic: str
     archive: ParquetArchive | None
     per_node: bool = False
+    common_keys: bool = False
 
     @classmethod
     def of(cls, client: Client, platform: PlatformSpec, topic: str, *, with_archive: bool = True) -> Location:
         """Raises Refused if the archive cannot be read."""
-        per_node = topic_labels(platform.units.values(), platform.topics.values(), topic).per_node
-        return cls(topic, archive_of_topic(client.home, platform, topic) if with_archive else None, per_node)
+        labels = topic_labels(platform.units.values(), platform.topics.values(), topic)
+        archive = archive_of_topic(client.home, platform, topic) if with_archive else None
+        return cls(topic, archive, labels.per_node, labels.common_keys)
 
 
 class Resources(NamedTuple):
@@ -135,7 +138,7 @@ class Opening:
 
     def run(self, cluster: KafkaClient | None, now_ms: int) -> Steps[Opened]:
         """Without a cluster, read only the archive."""
-        topic, archive, _ = self._location
+        topic, archive, *_ = self._location
         with ExitStack() as cleanup:
             cleanup.callback(lambda: self._recent.spool.close())  # noqa: PLW0108 (`_follow` may replace the scan)
             if archive is not None:
@@ -231,11 +234,24 @@ class Opening:
         validity = self._validity({signal.key for signal in signals}.__contains__, signals)
         sources = Sources(self._recent.spool, self._days, self._redactor.known, self._redactor.numbers)
         reader = SeriesReader(sources, validity, self._period, now_ms)
-        reader.warnings += filter(None, [*self._warnings, *self._archive_warnings()])
+        reader.warnings += filter(None, [*self._warnings, self._mixing_warning(signals), *self._archive_warnings()])
         moves = self._snapshot.journal.moves_in_effect if self._snapshot else []
         return Opened(reader, signals, self._recent.has_more, self._recent.samples, moves)
 
+    def _mixing_warning(self, signals: Sequence[Signal]) -> str:
+        location, period = self._location, self._period
+        if location.per_node or location.common_keys:
+            return ""
+        mixed = mixed_periods(self._sources, {signal.key for signal in signals}.__contains__)
+        keys = [
+            key for key in mixed if any(period.start < part.stop and part.start < period.stop for part in mixed[key])
+        ]
+        if not keys:
+            return ""
+        subject = min(keys) + (f" and {len(keys) - 1:,} more" if keys[1:] else "")
+        return f"the readings of {subject} are from several nodes; set `per_node: true` on {location.topic}"
+
     def _archive_warnings(self) -> Iterable[str]:
-        topic, archive, _ = self._location
+        topic, archive, *_ = self._location
         gaps = [gap for gap in self._gaps if gap.overlaps(self._period)]
         return archive.warning if archive else "", f"the history of {topic} has {describe_gaps(gaps)}" if gaps else ""

@@ -25,9 +25,10 @@ NoteKind = Literal[
     "divided",
     "partial",
     "unpriced",
+    "mixed",
 ]
 COUNTER_GUESSES: tuple[NoteKind, ...] = ("reset", "jump", "glitch", "estimated")
-_UNTIMED = ("missing", "estimated", "uncertain", "unknown", "straddling", "coarse", "divided")
+_UNTIMED = ("missing", "estimated", "uncertain", "unknown", "straddling", "coarse", "divided", "mixed")
 _PHRASES: dict[NoteKind, tuple[str, str]] = {  # each with the word that introduces the keys
     "missing": ("data missing", "from"),
     "estimated": ("estimated", "for"),
@@ -38,6 +39,7 @@ _PHRASES: dict[NoteKind, tuple[str, str]] = {  # each with the word that introdu
     "straddling": ("interval spans periods", "for"),
     "coarse": ("readings too far apart", "for"),
     "divided": ("readings too far apart", "for"),
+    "mixed": ("several nodes", "for"),
 }
 
 

@@ -1,7 +1,7 @@
 """Connects the keys of a report with their groups, and limits its size."""
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 from functools import partial
 
@@ -24,12 +24,20 @@ _AnySeries = Series | DatedSeries
 
 
 class Ledger:
-    """The series of each measure and key, and the totals of each group."""
+    """The series of each measure and key, and the totals of each group. `mixed` is the result of `mixed_periods`."""
 
     def __init__(
-        self, report: ReportSpec, views: Sequence[View], grouping: Grouping, summaries: Summaries, expired_ms: int = 0
+        self,
+        report: ReportSpec,
+        views: Sequence[View],
+        grouping: Grouping,
+        summaries: Summaries,
+        expired_ms: int = 0,
+        *,
+        mixed: Mapping[str, Sequence[range]],
     ) -> None:
-        self._expired_ms = expired_ms
+        self._expired_ms, self._mixed = expired_ms, mixed
+        self._mixed_totals = set[tuple[int, str, Group]]()  # the measures and groups in which such keys count
         self._measures, self._views, self.grouping, self._summaries = report.measures, views, grouping, summaries
         self.grids = [view.grid for view in views]  # by measure
         self._groups = dict[Group, list[Totals]]()
@@ -96,6 +104,13 @@ class Ledger:
                     self._create(number, key)
             for series in filter(None, known.values()):
                 series.finish()
+        for number, key, group in self._mixed_totals:
+            grid, own = self.grids[number], self._groups[group][number]
+            for cell in {
+                grid.cell_of[slot] for part in self._mixed[key] for slot, _ in grid.parts(part.start, part.stop)
+            }:
+                if own.values[cell] is not None:
+                    own.note(cell, "mixed", key, 0)
         return {
             group: [view.reported(item) for view, item in zip(self._views, totals, strict=True)]
             for group, totals in self._groups.items()
@@ -136,6 +151,8 @@ class Ledger:
             cell_counts = [len(grid.cells) for grid in self.grids]
             self._check_size((len(self._groups) + 1) * sum(cell_counts), VALUES_MAX, "values")
             self._groups[group] = list(map(Totals, self._measures, cell_counts))
+        if key in self._mixed:
+            self._mixed_totals.add((number, key, group))
         return self._groups[group][number]
 
     def _check_size(self, count: int, count_max: int, noun: str) -> None:

@@ -18,10 +18,12 @@ from headworks.history.reports.readings import KeyFilter, Readings, StoredDays
 from headworks.history.reports.scanning import Scan
 from headworks.history.reports.summaries import Cache, Summaries
 from headworks.history.reports.views import view_of
-from headworks.model.history.reports import BAND, SHIFT, ReportSpec
+from headworks.model.cluster.origin import NODE_LABEL
+from headworks.model.history.reports import BAND, KEY, SHIFT, ReportSpec
 from headworks.model.signals.spans import CollectingSource
 from headworks.signals.grouping import Group, Grouping
 from headworks.signals.labels import TopicLabels
+from headworks.signals.mixed_keys import mixed_periods
 from headworks.signals.timelines import Timelines
 
 
@@ -81,7 +83,7 @@ def tally(
             identity=(history.version, zone, [replace(item, prices=()) for item in report.measures], selection),
             expired=history.expiry.states or (),
         )
-        ledger = Ledger(report, views, grouping, summaries, history.expiry.before_ms)
+        ledger = Ledger(report, views, grouping, summaries, history.expiry.before_ms, mixed=_mixed(history, grouping))
         for summary in summaries.of_states():
             ledger.resume(summary)
         yield from Scan(report, history.days.numbers, summaries, ledger).run()
@@ -91,7 +93,18 @@ def tally(
         if expired_keys:
             count = pluralize(len(expired_keys), "device")
             warnings.append(f"the last readings of {count}, such as {expired_keys[0]}, have expired")
+        if any(item.noted(["mixed"]) for totals in groups.values() for item in totals):
+            remedy = f"add `{NODE_LABEL}` to `by`" if per_node else f"set `per_node: true` on {report.topic}"
+            warnings.append(f"some rows mix the readings of several nodes under one key; {remedy}")
         return Tally(grid, groups, warnings, keys_move=bool(grouping.fields or grouping.edges))
+
+
+def _mixed(history: History, grouping: Grouping) -> dict[str, list[range]]:
+    """Even in a `per_node` topic, the row of a key adds up its nodes."""
+    adds_nodes = KEY in grouping.names and NODE_LABEL not in grouping.names
+    if history.labels.common_keys or (history.labels.per_node and not adds_nodes):
+        return {}
+    return mixed_periods(history.sources, grouping.selects)
 
 
 def _gap_edges(history: History) -> Iterator[int]:

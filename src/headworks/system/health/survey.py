@@ -203,7 +203,7 @@ class ConditionSurvey:
         sources: dict[str, Callable[[], Iterable[Condition]]] = {
             "topics": context.topics.conditions,
             "dead-letters": lambda: self._dead_letters.examine(state),
-            "shared-keys": lambda: shared_key_conditions(home, context.topics.specs) if has_broker else (),
+            "shared-keys": lambda: shared_key_conditions(home, spec) if has_broker else (),
             "backups": lambda: (*data_conditions(home, units, now), *gap_conditions(home)),
             "off-site-backups": lambda: offsite_conditions(home, offsite, timeline_of(home).now()) if offsite else (),
             "certificates": lambda: certificate_conditions(home, spec, now),

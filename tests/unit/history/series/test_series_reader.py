@@ -195,6 +195,15 @@ def test_texts_are_bands_without_secrets(history, is_archived):
     ]  # fmt: skip
 
 
+@pytest.mark.parametrize(("per_node", "end", "is_mixed"), [(False, 3, True), (True, 3, False), (False, 1, False)])
+def test_a_signal_that_two_nodes_collect_is_marked(history, per_node, end, is_mixed):
+    history.archive(row("a", 0, v=1, origin="east"), row("a", 2, v=7, origin="west"))
+    sources = [source((at(0), at(3)), origin="east"), source((at(2), at(3)), origin="west")]
+    search = Search(Wanted(("v",), ("a",)))
+    with opened(history, search, range(at(0), at(end)), sources=sources, per_node=per_node) as (reader, *_):
+        assert any("several nodes" in warning for warning in reader.warnings) == is_mixed
+
+
 def test_nodes_stay_apart(history):
     history.archive(row("a", 1, v=1, origin="east"), row("a", 1, v=7, origin="west"))
     history.send(row("a", 2, v=2, origin="east"), row("a", 2, v=8, origin="west"), row("a", 2, v=4))
