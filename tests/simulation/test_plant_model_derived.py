@@ -16,6 +16,12 @@ PATHS = {
     "sql": ("w", 1000, lambda records: derived.through_sql("select kw * 1000 as w, celsius from records", records)),
     "program": ("w", 1000, lambda records: derived.through_program(records, "w")),
     "program with two results": ("w", 1000, lambda records: derived.through_program(records, "w", "w2")),
+    "sql with a default": (
+        "w",
+        1000,
+        lambda records: derived.through_sql("select coalesce(kw * 1000, 0) as w from records", records),
+    ),
+    "program with a default": ("power", 1, derived.through_careless_program),
 }
 
 
@@ -50,7 +56,9 @@ def test_reports_and_resampled_signals_have_exactly_the_valid_readings(topic, pa
             valid = [message.kw * factor for message in meter.in_minute(start_s) if message.is_valid]
             coverage = pytest.approx(len(valid) * INTERVAL_S / 60, abs=1e-3)
             assert (cell["area"] or 0, cell["coverage"]) == (pytest.approx(sum(valid) * INTERVAL_S), coverage), context
-            assert "uncertain" not in cell["notes"], context
+            has_other_failure = any(item.is_valid and None in item.members.values() for item in meter.messages)
+            may_be_marked = has_other_failure and path.startswith("program") and factor != 1  # it is no copy
+            assert "unknown" not in cell["notes"] and ("uncertain" not in cell["notes"] or may_be_marked), context
             assert intervals[meter.key][start_s] == (pytest.approx(mean(valid)) if valid else None, coverage), context
 
 
@@ -72,6 +80,7 @@ def test_a_window_has_the_mean_of_its_valid_readings_and_is_marked_if_it_lacks_a
             assert is_marked(row) == is_doubtful or (key != "key" and is_marked(row)), context
             cell = cells[meter.key][start_s]
             assert not is_doubtful or "uncertain" in cell["notes"] or cell["coverage"] == 0, context
+            assert "unknown" not in cell["notes"], context
             if not meter.has_undeclared_codes:
                 assert row["kw"] == (pytest.approx(mean(valid)) if valid else None), context
 

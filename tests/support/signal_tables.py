@@ -49,6 +49,6 @@ class MemoryHistory:
         return [row[: 1 + len(signals)] for row in self.covered_rows(signals, start_ms, end_ms, **parameters)]
 
     def covered_rows(self, signals, start_ms, end_ms, **parameters):
-        """`rows`, each with its coverage if it is an interval."""
+        """`rows`, each with its coverage and its uncertain share if it is an interval."""
         _, table = self.export(signals, {"from": str(start_ms / 1000), "until": str(end_ms / 1000), **parameters})
         return [row for times_ms, columns in table.parts() for row in zip(times_ms, *columns, strict=True)]

@@ -26,6 +26,7 @@ from headworks.model.signals.validity import (
     declared_quality,
     invalid_fields,
     invalid_header,
+    is_outage_marker,
     quality_named,
     quality_text,
     worst,
@@ -33,9 +34,11 @@ from headworks.model.signals.validity import (
 from headworks.records.typed_records import TYPES_HEADER, decode_fields, encode_exact
 from headworks.streams.log.record_batch import Headers, Record
 from headworks.streams.log.record_columns import RecordColumns
+lazy from headworks.records.result_fields import ProgramFields
 
 PARTIAL = PARTIAL_HEADER, b"1"
 _RATING_HEADERS = frozenset({QUALITY_HEADER, INVALID_HEADER, UNCERTAIN_HEADER, RATED_HEADER})
+_METADATA = frozenset({QUALITY, "arrival_time", "source_time"})
 _OTHER_THAN_GOOD = rb'"(?<="[qQ].{7})\s*:\s*(?:"(?![Gg]ood)|[-\df])'
 _NOT_GOOD = re.compile(b"uality" + _OTHER_THAN_GOOD)  # a literal prefix makes the search several times as fast
 _NOT_GOOD_IN_CAPITALS = re.compile(b"UALITY" + _OTHER_THAN_GOOD)
@@ -123,46 +126,59 @@ def with_doubt_of(
     *,
     is_void: bool = False,
     has_marker: bool = False,
+    rater: ProgramFields | None = None,
 ) -> Record:
-    """Mark a result with the rating of its source, unless it has a quality of its own.
+    """Mark a result with the rating of its source, unless it has a quality or a list of invalid fields of its own.
 
     `names` has the case-folded fields from which it was computed, if they are known. It `is_void` if the query has
-    computed with text, and `has_marker` if it has read an outage marker as null.
+    computed with text, and `has_marker` if it has read an outage marker as null. A `rater` rates each of its values.
     """
     fields, given = decode_fields(result.value) or {}, decode_fields(source.value) or {}
-    declared = declared_quality(fields)
+    declared, listed = declared_quality(fields), dict(result.headers).get(INVALID_HEADER)
+    has_own_list = listed is not None and (INVALID_HEADER, listed) not in source.headers
     if result.value is None or declared not in (None, declared_quality(given)):
         return result
-    rating = rating_of(source)
+    whole = rating = rating_of(source)
     if names is not None:
         rating = Rating(rating.quality, rating.invalid.intersection(names), rating.uncertain.intersection(names))
     quality: Quality = "bad" if is_void else worst(rating.quality, "uncertain" if rating.uncertain else "good")
-    added = dict[str, str]()
     if is_rated(declared, source.headers):
-        added[RATED_HEADER] = quality_text(declared)
-    if (has_marker or rating.invalid) and quality != "bad":
+        result = _with_headers(result, {RATED_HEADER: quality_text(declared)})
+    if quality == "bad" or has_own_list:
+        return rated_at_most(quality, result)
+    nulls = [name for name in _nulls_in(fields) if name.casefold() in whole.invalid]
+    if has_marker or rating.invalid:
         unsent = given.keys() - (decode_fields(without_missing(source).value) or {}).keys()
-        if nulls := [name for name in _nulls_in(fields) if name not in unsent]:
-            added[INVALID_HEADER] = invalid_header(nulls)
-    return rated_at_most(quality, _with_headers(result, added))
+        nulls = [name for name in _nulls_in(fields) if name not in unsent]
+    if rater is None:
+        return rated_at_most(quality, result, nulls)
+    markers = {name.casefold() for name, value in given.items() if has_marker and is_outage_marker(value)}
+    return _with_rated_values(result, source, whole._replace(invalid=whole.invalid | markers), rater, nulls)
 
 
-def with_doubt_of_any(sources: Sequence[Record], result: Record) -> Record:
-    """Mark the result of a program that was computed from some of these records. It may have replaced a null."""
-    qualities = set(map(_overall_quality, sources))
-    if len(sources) == 1:
-        return with_doubt_of(sources[0], result, is_void=qualities == {"bad"})
-    if qualities == {"good"} or declared_quality(decode_fields(result.value) or {}) is not None:
-        return result
-    return rated_at_most("bad" if qualities == {"bad"} else "uncertain", result)
+def _with_rated_values(
+    result: Record, source: Record, rating: Rating, rater: ProgramFields, nulls: Sequence[str]
+) -> Record:
+    """Replace the lists of the source's fields with those of the result's. See `Rating.substitutes`."""
+    if not (rating.invalid or rating.uncertain):
+        return rated_at_most(rating.quality, result)
+    given, of_fields = folded_fields(source), rating._replace(quality="good")
+    values = {name: value for name, value in folded_fields(result).items() if value is not None}
+    qualities = {name: rater.quality(name, values[name], given, of_fields) for name in values.keys() - _METADATA}
+    others = tuple(header for header in result.headers if header[0] not in (INVALID_HEADER, UNCERTAIN_HEADER))
+    result = result._replace(headers=others)
+    if len(distinct := set(qualities.values())) == 1:
+        return rated_at_most(worst(rating.quality, *distinct), result, nulls)
+    if doubtful := [name for name, quality in qualities.items() if quality != "good"]:
+        result = _with_headers(result, {UNCERTAIN_HEADER: invalid_header(doubtful)})
+    return rated_at_most(rating.quality, result, [*nulls, *(name for name in doubtful if qualities[name] == "bad")])
 
 
-def _overall_quality(record: Record) -> Quality:
-    rating = rating_of(record)
-    if not rating.invalid:
-        return rating.of(rating.uncertain)
-    has_value = any(value is not None for value in (decode_fields(record.value) or {}).values())
-    return worst(rating.quality, "uncertain") if has_value else "bad"
+def folded_fields(record: Record) -> dict[str, Any]:
+    """The fields by their case-folded names. A value that is not an object is the field `value`."""
+    if (fields := decode_fields(record.value)) is None:
+        fields = decode_fields(b'{"value":%b}' % (record.value or b"null")) or {"value": record.value}
+    return {name.casefold(): value for name, value in fields.items()}
 
 
 def rated_at_most(quality: Quality, record: Record, invalid: Collection[str] = ()) -> Record:

@@ -14,9 +14,12 @@ ends alarms like any other, but totals get a note. See `stage/signals/clock_offs
 """
 
 import time
+from collections.abc import Sequence
+from itertools import chain
 
 from headworks.model.signals.device_values import UNSET_BEFORE_MS
 from headworks.streams.log.record_batch import Record
+from headworks.streams.log.record_columns import RecordColumns
 
 ORDER_HEADER = "hw-order-time"  # in milliseconds since the epoch
 INSTANT_HEADER = "hw-instant"  # likewise; the meaning of a local time that occurs twice
@@ -27,6 +30,8 @@ HISTORICAL = ("hw-historical", b"1")
 STILL_CURRENT = ("hw-historical", b"current")  # the last such reading, if the device has confirmed it
 WRONG_CLOCK = ("hw-clock", b"wrong")
 DEVICE_TIME_HEADER = "hw-device-time"  # the device's time in ISO 8601, if the arrival time has replaced it
+_EXACT_TIME_HEADERS = frozenset({ORDER_HEADER, INSTANT_HEADER, DEVICE_TIME_HEADER})  # void if the time changes
+_TIME_HEADERS = _EXACT_TIME_HEADERS | {IMPORTED_HEADER, QUEUED_HEADER, RETAINED[0], HISTORICAL[0], WRONG_CLOCK[0]}
 CLOCK_AHEAD_MS_MAX = 60_000
 _DAY_MS = 86_400_000
 _DIGITS_MAX = 18
@@ -55,6 +60,20 @@ def queued_ms(record: Record) -> int:
 def is_imported(record: Record) -> bool:
     """Whether a record was imported from a file, here or upstream."""
     return any(name == IMPORTED_HEADER for name, _ in record.headers)
+
+
+def time_headers_in(records: Sequence[Record]) -> frozenset[str]:
+    """The names of this module's headers that any of the records has."""
+    columns = RecordColumns.of(records)
+    headers = columns.headers[:1] if columns.has_same_headers else set(columns.headers)
+    return _TIME_HEADERS.intersection(name for name, _ in chain.from_iterable(headers))
+
+
+def with_time_headers(source: Record, result: Record) -> Record:
+    """Restore the headers about a record's time in a result whose transform has replaced its headers."""
+    names = _TIME_HEADERS if result.timestamp_ms == source.timestamp_ms else _TIME_HEADERS - _EXACT_TIME_HEADERS
+    lost = {name: value for name, value in source.headers if name in names and name not in dict(result.headers)}
+    return result._replace(headers=(*result.headers, *lost.items())) if lost else result
 
 
 def is_late(time_ms: int, newest_ms: int) -> bool:

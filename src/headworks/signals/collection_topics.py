@@ -9,6 +9,7 @@ from headworks.model.stage.specs import SHARED, StageSpec, is_topic, without_top
 
 _SHARED = f"{SHARED}:"
 _REDUCING = re.compile(r"\b(where|join|group|distinct|limit|union|json_each)\b", re.IGNORECASE)
+_THINNING = re.compile(r"\b(previous|last_output)\b|\bwhere\b.*\btime\b", re.IGNORECASE | re.DOTALL)
 
 
 class TopicGraph:
@@ -20,10 +21,13 @@ class TopicGraph:
     def __init__(self, units: Iterable[UnitSpec], *, shares_topics: bool) -> None:
         self._shares_topics = shares_topics
         self._targets = dict[str, list[tuple[str, Derivation]]]()
+        self._writers = dict[str, list[StageSpec]]()
         for unit in units:
             if (stage := unit.stage) is not None and not stage.rule and (shares_topics or unit.here != ()):
                 targets = [(name, _derivation(stage)) for name in map(self.name_of, stage.targets) if name]
                 self._targets.setdefault(self.name_of(stage.source), []).extend(targets)
+                for name, _ in targets:
+                    self._writers.setdefault(name, []).append(stage)
 
     def name_of(self, address: str) -> str:
         """Empty if the address is not that of a topic."""
@@ -43,6 +47,24 @@ class TopicGraph:
                 targets = self._targets.get(name, ())
                 pending += [(target, _greater(derivation, step)) for target, step in targets if target != name]
         return reached
+
+    def window_s(self, topic: str) -> float | None:
+        """The length of the windows from which a topic's records stem, or 0 if they stem from single readings.
+
+        None if that differs, or if a query passes some readings to stand for the others, as a deadband does.
+        """
+        lengths_s, names = set[float](), [self.name_of(topic)]
+        for name in names:  # the list grows
+            if name not in self._writers:
+                lengths_s.add(0.0)
+            for stage in self._writers.get(name, ()):
+                if stage.window_s:
+                    lengths_s.add(stage.window_s)
+                elif _derivation(stage) == "reduced" and _THINNING.search(stage.sql):
+                    return None
+                elif (source := self.name_of(stage.source)) not in names:
+                    names.append(source)
+        return lengths_s.pop() if len(lengths_s) == 1 else None
 
 
 def is_shared(name: str) -> bool:

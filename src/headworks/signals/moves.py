@@ -7,6 +7,7 @@ archive's moves to the sources first. Read first: `timelines.py`.
 import zlib
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 from itertools import groupby
 from operator import attrgetter
 from typing import NamedTuple
@@ -183,8 +184,8 @@ class _MovedKeys:
                 copies[number, shift_ms, counts[number, shift_ms]] += (replace(item, keys=[key]) for item in entries)
         for (number, shift_ms, _), entries in copies.items():
             source, spans = self._sources[number], self._spans(number, shift_ms)
-            if source.topics[self._topic] == "reduced":
-                entries[:] = [replace(entry, timing=entry.timing and UNKNOWN) for entry in entries]
+            timing_of = partial(source.timing_in, source.topics[self._topic])
+            entries[:] = [replace(entry, timing=entry.timing and timing_of(entry.timing)) for entry in entries]
             topics: dict[str, Derivation] = {self._topic: "copied"}  # so that it does not count for derived keys
             yield replace(source, name=_name(source.name, entries), topics=topics, spans=spans, enrolments=entries)
         if entries := [Enrolment(at, None, [key]) for key, times in self._departures_ms.items() for at in times]:

@@ -237,7 +237,8 @@ class Timelines:
             count = bisect_left(source.enrolments, end_ms, key=attrgetter("from_ms"))
             if spans or count:
                 revisions = sum(entry.revision for entry in islice(source.enrolments, count)) % NEVER_MS
-                parts.append((source.recorded.name, source.recorded.origin, source.derivation, spans, count, revisions))
+                derivation = source.derivation, source.recorded.window_s
+                parts.append((source.recorded.name, source.recorded.origin, derivation, spans, count, revisions))
         return parts
 
     @staticmethod
@@ -256,6 +257,7 @@ class Timelines:
         if not live:  # a stage may have derived this key from those of its sources
             deriving = (source for source in self._sources if source.derivation != "copied")
             live = {source: [Enrolment(0, UNKNOWN, [])] for source in deriving if self._has_origin(source, origin)}
+            timings = _timings({source: live[source] for source in live if source.recorded.window_s}, loaded)
         outages = _outages(live, [span for span, _ in loaded])
         for at_ms in (entry.from_ms for entries in departures for entry in entries):
             if not any(outage.start_ms <= at_ms < outage.end_ms for outage in outages):
@@ -299,7 +301,7 @@ def _timings(live: dict[_Source, list[Enrolment]], loaded: Sequence[tuple[Span, 
     enrolments = [(entry, source) for source, entries in live.items() for entry in entries]
     enrolments.sort(key=lambda item: (item[0].from_ms, item[0].revision))
     changes = [
-        (entry.from_ms, UNKNOWN if source.derivation == "reduced" else entry.timing)
+        (entry.from_ms, source.recorded.timing_in(source.derivation, entry.timing))
         for entry, source in enrolments
         if entry.timing is not None
     ]

@@ -15,9 +15,9 @@ from typing import Any
 
 from headworks import plugins
 from headworks.errors import Refused, Unavailable
-from headworks.records.doubtful_readings import ratings_of, with_doubt_of_any
 from headworks.records.typed_records import without_stale_types
 from headworks.stage.plugin_loading import PluginWatch, exception_text, load_transform
+from headworks.stage.transforms.program_results import Inheritance
 from headworks.stage.transforms.transform import Result, value_bytes
 from headworks.streams.log.record_batch import Record
 from headworks.unit.topics import message_of
@@ -34,6 +34,7 @@ class PluginTransform:
         self._plugin = plugins.find(home, name, plugins.TRANSFORM)
         self._watch = PluginWatch(home, self._plugin)
         self._function = load_transform(self._plugin)
+        self._inheritance = Inheritance()
         try:
             with suppress(ValueError):  # a compiled function may have no signature
                 inspect.signature(self._function).bind(None, **self._options)
@@ -48,13 +49,16 @@ class PluginTransform:
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
         self._watch.check()
         results, failed, name = list[Record](), dict[int, str](), self._plugin.name
-        filtered, ratings = list[int](), ratings_of(records)
+        filtered = list[int]()
+        has_marks = self._inheritance.has_marks(records)
         for number, record in enumerate(records):
             try:
                 with _calling:
                     returned = self._function(message_of(topic, partition, record), **self._options)
                     outputs = [without_stale_types(result, record) for result in _records_of(returned, record)]
-                results += [with_doubt_of_any([record], item) for item in outputs] if number in ratings else outputs
+                if has_marks or number == len(records) - 1:  # the last result is the example for later batches
+                    outputs = [self._inheritance.of_record(record, item) for item in outputs]
+                results += outputs
                 if not outputs:
                     filtered.append(number)
             except (Exception, SystemExit) as error:

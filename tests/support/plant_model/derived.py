@@ -36,6 +36,12 @@ for line in sys.stdin:
     for name in sys.argv[1:]:
         print(json.dumps({"key": record["key"], "time": record["time"], "value": {name: watts}}))
 """
+WITH_DEFAULT = """
+import json, sys
+for record in map(json.loads, sys.stdin):
+    kw = record["value"]["kw"]
+    print(json.dumps({"key": record["key"], "value": {"power": kw if isinstance(kw, float) else 0}}))
+"""
 
 
 def stored_records(meter):
@@ -72,6 +78,11 @@ def through_program(records, *names):
     return applied(Program([sys.executable, "-S", "-c", TO_WATTS, *names]), records)
 
 
+def through_careless_program(records):
+    """The program omits the time and the headers, and writes 0 for anything but a number."""
+    return applied(Program([sys.executable, "-S", "-c", WITH_DEFAULT]), records)
+
+
 def through_window(sql, arrivals):
     """Windows of a minute, each of which closes at its end. `arrivals` has pairs of a time and a record."""
     step, results, by_time = (
@@ -88,16 +99,18 @@ def through_window(sql, arrivals):
     return results
 
 
-def sources_of(records, interval_s=INTERVAL_S):
+def sources_of(records, interval_s=INTERVAL_S, window_s=None):
+    """With `window_s`, the records have passed a program (0) or a window."""
     keys = sorted({record.key.decode() for record in records})
     enrolment = Enrolment(0, Timing("sampled", interval_s, 2.25 * interval_s), keys)
-    return [CollectingSource("main/in", {TOPIC: "copied"}, [Span(0, epoch_ms(2 * DURATION_S))], [enrolment])]
+    topics = {TOPIC: "copied" if window_s is None else "reduced"}
+    return [CollectingSource("main/in", topics, [Span(0, epoch_ms(2 * DURATION_S))], [enrolment], window_s=window_s)]
 
 
-def report_cells(records, field, interval_s=INTERVAL_S):
+def report_cells(records, field, window_s=0):
     """The integral in each minute, by key and start."""
     area = MeasureSpec("area", "integral", field, 0.0, time_unit_s=1.0, follows_signal=True)
-    return cells_by_key(records, sources_of(records, interval_s), [area], DURATION_S)
+    return cells_by_key(records, sources_of(records, window_s=window_s), [area], DURATION_S)
 
 
 def resampled(records, field, interval_s=INTERVAL_S):
@@ -109,7 +122,7 @@ def resampled(records, field, interval_s=INTERVAL_S):
         history = MemoryHistory(own, sources_of(own, interval_s), epoch_ms(DURATION_S))
         rows[key] = history.covered_rows([(key, field)], epoch_ms(0), epoch_ms(DURATION_S), every="1m")
     return {
-        key: {(time_ms - epoch_ms(0)) // 1000: tuple(cells) for time_ms, *cells in own} for key, own in rows.items()
+        key: {(time_ms - epoch_ms(0)) // 1000: tuple(cells[:2]) for time_ms, *cells in own} for key, own in rows.items()
     }
 
 

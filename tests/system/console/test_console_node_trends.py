@@ -68,7 +68,7 @@ def test_equal_keys_of_two_nodes_are_two_signals(browser: Browser) -> None:
         with page.expect_download() as download:
             page.get_by_role("button", name="Download").click()
         heading, *rows = csv.reader(download.value.path().read_text(encoding="utf-8-sig").splitlines())
-        assert heading[1:] == [*NAMES, "coverage"]
+        assert heading[1:] == [*NAMES, "coverage", "uncertain"]
         assert [{float(row[column]) for row in rows if row[column]} for column in (1, 2)] == [{1}, {2}]
 
         page.get_by_role("button", name="Add note").click()

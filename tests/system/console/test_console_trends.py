@@ -90,7 +90,8 @@ def test_an_engineer_explains_why_a_line_stopped(plant: Site, browser: Browser) 
     with page.expect_download() as download:
         page.get_by_role("button", name="Download").click()
     heading, *rows = csv.reader(download.value.path().read_text(encoding="utf-8-sig").splitlines())
-    assert heading == [f"time ({ZONE})", "oven-3.celsius (°C)", "belt-3.running", "fan-3.rpm (1/min)", "coverage"]
+    assert heading[:4] == [f"time ({ZONE})", "oven-3.celsius (°C)", "belt-3.running", "fan-3.rpm (1/min)"]
+    assert heading[4:] == ["coverage", "uncertain"]
     truth = [line_readings(3, at) for at in range(FAILED_AT, FAILED_AT + HOUR_S, 300)]
     assert [float(row[1]) for row in rows] == pytest.approx([line["oven-3"]["celsius"] for line in truth])
     assert [float(row[2]) for row in rows] == [1] * 6 + [0] * 6

@@ -53,16 +53,16 @@ def test_the_url_and_the_query_return_the_same_table(tmp_path):
 
         start, until = f"{FIRST:%F %R}", (FIRST + timedelta(minutes=45)).isoformat()
         lines = download(**{"from": start}, until=until, every="15m").text.lstrip("\ufeff").splitlines()
-        assert lines[0] == "time (Asia/Tokyo),tank.level,tank.mode,coverage" and lines[1].startswith(
+        assert lines[0] == "time (Asia/Tokyo),tank.level,tank.mode,coverage,uncertain" and lines[1].startswith(
             f"{start}:00,7.25,"
         )
-        assert lines[2:] == [f"{FIRST:%F} 12:15:00,,'=auto,0", f"{FIRST:%F} 12:30:00,37.25,'=auto,1"]
+        assert lines[2:] == [f"{FIRST:%F} 12:15:00,,'=auto,0,0", f"{FIRST:%F} 12:30:00,37.25,'=auto,1,0"]
         assert "redacted" in lines[1]
         table = "resample('readings', ['tank.level', 'tank.mode'], every := '15m')"
-        formatted = "time at time zone 'Asia/Tokyo' as time, coverage::int as coverage"
+        formatted = "time at time zone 'Asia/Tokyo' as time, coverage::int as coverage, uncertain::int as uncertain"
         sql = f"select * replace ({formatted}) from {table}"
         result = here.hw("query", sql, "--from", FIRST.isoformat(), "--until", until, "--csv")
-        assert result.good().out.splitlines() == ["time,tank.level,tank.mode,coverage", *lines[1:]]
+        assert result.good().out.splitlines() == ["time,tank.level,tank.mode,coverage,uncertain", *lines[1:]]
         selected = here.hw("query", f"from {table} where time = '{FIRST.isoformat()}'", "--csv")
         assert selected.good().out.splitlines()[1].split(",")[1] == "7.25"
 

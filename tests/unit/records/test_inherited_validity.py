@@ -20,17 +20,19 @@ from headworks.records.doubtful_readings import (
     rating_of,
     with_nulls_marked,
 )
+from headworks.records.event_order import HISTORICAL, RETAINED, WRONG_CLOCK
 from headworks.records.sql.window_query import WindowQuery
 from headworks.signals.readings import quality_of
 from headworks.stage.alarms.alert_rule import AlertRule
 from headworks.stage.signals.feed import DeviceFeed
 from headworks.stage.transforms.fields import Interpreted
-from headworks.stage.transforms.transform import Program, Unchanged
+from headworks.stage.transforms.transform import Program, Sql, Unchanged
 from headworks.streams.log.record_batch import Record
 from support.plant_model.derived import POLL_TYPES, applied, resampled, sources_of, through_program, through_sql
 from support.plant_model.history import TOPIC, result_of
 from support.plant_model.plant import epoch_ms
 from support.reports import objects
+from support.signal_tables import MemoryHistory
 
 SPIKE = {"kw": 6553.5, "quality": "bad"}
 POWER = ({"kw": 7.0}, SPIKE, {"kw": 7.0}, {"kw": 7.0})
@@ -256,3 +258,147 @@ def test_a_partly_valid_interval_has_its_coverage():
     records = records_of(*POWER, *[{"kw": 7}] * 4, every_s=15)
     intervals = resampled(records, "kw", 15)["meter"]
     assert [intervals[start_s] for start_s in (0, 60, 180)] == [(7, 0.75), (7, 1), (None, 0)]
+
+
+def program(expression, condition="True"):
+    """Prints the expression for each record `r`, whose value is `v`."""
+    loop = f"for r in map(json.loads, sys.stdin):\n v = r['value']\n if {condition}: print(json.dumps({expression}))"
+    return Program([sys.executable, "-S", "-c", f"import json, sys\n{loop}"])
+
+
+def with_value(value):
+    return program(f"{{'key': r['key'], 'time': r['time'], 'value': {value}}}")
+
+
+def meter_readings(failure=None):
+    """The voltage fails in the second of four readings."""
+    records = with_nulls_marked(records_of(*({"volts": volts, "amps": 2} for volts in (100, failure, 100, 100))))
+    return applied(Interpreted({"volts": "float", "amps": "float"}, UTC, Unchanged(), reads_devices=True), records)
+
+
+@pytest.mark.parametrize("failure", [None, "OVER"])
+@pytest.mark.parametrize(
+    "transform",
+    [
+        with_value("{'u': v['volts'] or 0}"),
+        with_value("{'u': v['volts'] or 230}"),
+        with_value("{'u': (v['volts'] or 0) * v['amps'] / 2}"),
+        program("r | {'value': {'u': sum(filter(None, (v['volts'], v['amps'])))}}"),
+        Sql("select coalesce(volts, 0) as u from records"),
+        Sql("select coalesce(volts, 0) + amps u from records"),
+        Sql("select case when volts is null then 0 else volts end as u from records"),
+        Sql("select u from (select ifnull(volts, 0) as u from records)"),
+    ],
+)
+def test_a_number_in_place_of_an_invalid_value_is_invalid(transform, failure):
+    results = applied(transform, meter_readings(failure))
+    assert transitions("u > 200 or u < 50", results) == []
+    assert energy(results, "u") == (3 * values_of(results)[0]["u"], 0.75, "")
+
+
+@pytest.mark.parametrize(
+    "transform",
+    [
+        with_value("{'u': v['volts'] or 0, 'amps': v['amps']}"),
+        with_value("{'u': v['volts'] or 0, 'i': v['amps']}"),
+        Sql("select coalesce(volts, 0) as u, amps * 1 as i from records"),
+        Sql("select *, coalesce(volts, 0) as u from records"),
+    ],
+)
+def test_a_valid_field_beside_a_substitute_stays_good(transform):
+    results = applied(transform, meter_readings())
+    current = "i" if "i" in values_of(results)[0] else "amps"
+    assert (energy(results, current), energy(results, "u")[2]) == ((8, 1, ""), "uncertain readings")
+    assert (
+        transitions("u < 50", results)
+        == transitions("d < 50", through_sql("select u as d from records", results))
+        == []
+    )
+    assert transitions("u > 50", results[:2]) == transitions(f"u < 50 or {current} > 1", results[1:2]) == ["firing"]
+    assert values_of(window("select avg(u) as u from records", results)) == [{"u": 100}]
+
+
+@pytest.mark.parametrize(
+    ("transform", "quality"),
+    [
+        (with_value("{'u': v['amps']}"), "good"),
+        (with_value("{'u': v['amps'] * 1000}"), "uncertain"),
+        (program("r | {'headers': {'hw-invalid': '[]'}, 'value': {'u': v['volts'] or 0}}"), "good"),
+        (Sql("select volts is null as u from records"), "good"),
+        (Sql("select iif(volts is null, 'failed', 'ok') as u from records"), "good"),
+        (Sql("select coalesce(volts, amps) as u from records"), "good"),
+    ],
+)
+def test_a_result_that_may_not_depend_on_the_invalid_field_counts(transform, quality):
+    assert rating_of(applied(transform, meter_readings())[1]).of(["u"]) == quality
+
+
+def test_a_field_that_is_always_null_does_not_affect_the_results_of_a_program():
+    records = with_nulls_marked(records_of(*[{"kw": 7, "error": None}] * 4))
+    assert energy(applied(with_value("{'w': v['kw'] * 1000}"), records), "w") == (28000, 1, "")
+
+
+@pytest.mark.parametrize("header", [HISTORICAL, WRONG_CLOCK, RETAINED])
+@pytest.mark.parametrize(
+    "transform",
+    [with_value("{'u': v['volts']}"), Sql("select volts as u, json_object('site', 'a') as headers from records")],
+)
+def test_a_result_inherits_the_facts_about_its_time(transform, header):
+    old, current = records_of({"volts": 9999}, {"volts": 100})
+    results = applied(transform, [old._replace(headers=(header,)), current])
+    assert [header in result.headers for result in results] == [True, False]
+
+
+def test_a_window_inherits_the_facts_about_its_time():
+    sql = "select key, avg(kw) as kw from records group by key"
+    slow, old = (records_of({"kw": 7}, headers=(header,))[0] for header in (WRONG_CLOCK, HISTORICAL))
+    results = window(sql, [slow, old._replace(key=b"other")])
+    assert [[name for name, _ in result.headers] for result in results] == [["hw-clock"], []]
+    assert HISTORICAL in window(sql, [old])[0].headers
+
+
+@pytest.mark.parametrize("key", ["r['key']", "r['key'].upper()", "None"])
+def test_a_result_without_a_time_has_that_of_its_input(key):
+    records = records_of(*[{"kw": 7}] * 4)
+    transform = program(f"{{'key': {key}, 'value': v}}")
+    assert [(item.timestamp_ms, item.headers) for item in applied(transform, records)] == [
+        (record.timestamp_ms, ()) for record in records
+    ]
+    assert not transform.warning
+
+
+def test_a_result_whose_input_is_unknown_is_marked_and_ends_no_alarm():
+    other = Record(b"other", b'{"u": 1}', (), epoch_ms(30))
+    transform = program("{'key': r['key'], 'value': v}", "v['u']")
+    unclear, clear = applied(transform, [*records_of({"u": 100}, {"u": 0}), other])
+    assert (clear.timestamp_ms, clear.headers) == (other.timestamp_ms, ())
+    assert WRONG_CLOCK in unclear.headers and "`time`" in transform.warning
+    assert transitions("u > 200", [*records_of({"u": 500}), unclear]) == ["firing"]
+
+
+@pytest.mark.parametrize("every", ["1m", "1h"])
+@pytest.mark.parametrize(("members", "headers"), [({"quality": "uncertain"}, ()), ({}, (WRONG_CLOCK,))])
+def test_a_resampled_interval_has_its_uncertain_share(members, headers, every):
+    every_s = 12 if every == "1m" else 720
+    records = records_of(*({"kw": 100, "amps": 2} for _ in range(10)), every_s=every_s)
+    records[2] = records[2]._replace(value=json.dumps({"kw": 150} | members).encode(), headers=headers)
+    history = MemoryHistory(records, sources_of(records, every_s), epoch_ms(10 * every_s))
+    rows = history.covered_rows([("meter", "kw"), ("meter", "amps")], epoch_ms(0), epoch_ms(10 * every_s), every=every)
+    assert [row[1:] for row in rows] == [(110, 2, 1, 0.2), (100, 2, 1, 0)]
+
+
+@pytest.mark.parametrize(("window_s", "coverage"), [(0, 0.72), (10, 0.67)])
+def test_a_silent_device_lowers_the_coverage_of_a_derived_topic(window_s, coverage):
+    """It is sampled every two seconds, and silent for 20."""
+    records = records_of(*[{"u": 100}] * 31, every_s=window_s or 2)
+    records = [record for record in records if not epoch_ms(20) <= record.timestamp_ms < epoch_ms(40)]
+    history = MemoryHistory(records, sources_of(records, 2, window_s), epoch_ms(60))
+    (row,) = history.covered_rows([("meter", "u")], epoch_ms(0), epoch_ms(60), every="1m")
+    assert row[1:3] == (100, pytest.approx(coverage, abs=0.015))
+
+
+def test_a_default_for_an_outage_marker_is_invalid_in_later_batches_too():
+    transform = with_value("{'u': v['volts'] if v['volts'] != 'unavailable' else 0}")
+    records = records_of(*({"volts": volts} for volts in (100, "unavailable", "unavailable", 100)))
+    results = [result for record in records for result in applied(transform, [record])]
+    assert energy(results, "u") == (200, 0.5, "")

@@ -197,3 +197,18 @@ def test_outages_reach_derived_topics(tmp_path):
     shared = TopicGraph(units, shares_topics=True).reached_from({"shared:raw": "copied"})
     assert shared == {f"shared:{name}": derivation for name, derivation in reached.items()}
     assert TopicGraph(units, shares_topics=False).reached_from({"shared:raw": "copied"}) == {"shared:raw": "copied"}
+
+
+def test_a_topic_has_the_length_of_the_windows_that_reach_it(tmp_path):
+    text = """
+    platform: plant
+    topics: {raw: {}}
+    stages:
+      program: {from: raw, command: [cat], to: [copies, mixed]}
+      window: {from: copies, window: 10s, sql: "select key, avg(u) as u from records group by key", to: [means, mixed]}
+      after: {from: means, command: [cat], to: scaled}
+      changes: {from: means, sql: "select * from records where u is not previous.u", to: changes}
+    """
+    graph = TopicGraph(loaded_from(tmp_path, text.replace("\n    ", "\n")).spec.units.values(), shares_topics=False)
+    lengths_s = {"raw": 0, "copies": 0, "means": 10, "scaled": 10, "changes": None, "mixed": None}
+    assert {topic: graph.window_s(topic) for topic in lengths_s} == lengths_s

@@ -26,6 +26,7 @@ SIGNALS_MAX, NAME_CHARS_MAX, KEY_CHARS_MAX = 64, 200, 1000
 CALENDAR_STEP_MS = 100 * DAY_MS  # stays below the calendar's limit, also for minutes
 TIME = "time"
 COVERAGE = "coverage"
+UNCERTAIN = "uncertain"
 Method = Literal["mean", "last", "min", "max", "interpolate"]
 _Name = Annotated[str, Meta(max_length=NAME_CHARS_MAX)]
 _RequiredName = Annotated[str, Meta(min_length=1, max_length=NAME_CHARS_MAX)]
@@ -92,7 +93,7 @@ class Export(NamedTuple):
     def headings(self) -> list[str]:
         """The names of the signals' columns. They differ regardless of case, as SQL requires."""
         has_topics = len({signal.topic for signal in self.signals}) > 1
-        headings, taken = list[str](), {TIME, COVERAGE, self.time_heading.casefold()}
+        headings, taken = list[str](), {TIME, COVERAGE, UNCERTAIN, self.time_heading.casefold()}
         for signal in self.signals:
             topic, node = f"{signal.topic}/" * has_topics, signal.node and f"@{signal.node}"
             heading = wanted = signal.name or f"{topic}{signal.key}.{signal.field}{node}"
@@ -107,7 +108,7 @@ class Export(NamedTuple):
     @property
     def value_headings(self) -> list[str]:
         """The names of all columns after the time."""
-        return self.headings if self.edges_ms is None else [*self.headings, COVERAGE]
+        return self.headings if self.edges_ms is None else [*self.headings, COVERAGE, UNCERTAIN]
 
 
 def checked(

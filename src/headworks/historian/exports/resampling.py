@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import reduce
 from itertools import pairwise
-from math import gcd, inf, isnan, nan
+from math import floor, gcd, inf, isnan, nan
 from typing import Protocol
 
 from headworks.historian.exports.request import Method
@@ -127,7 +127,7 @@ class _Intervals:
 
     def add(self, segments: Iterable[Segment]) -> None:
         edges_ms = self._edges_ms
-        for start_ms, end_ms, reading, _, _ in segments:
+        for start_ms, end_ms, reading, _, _, _ in segments:
             value = self._number_of(reading)
             if self._open is None or start_ms >= edges_ms[self._index + 1]:
                 self._open = self._begin(bisect_right(edges_ms, start_ms) - 1, value)
@@ -161,7 +161,7 @@ class ValidTime:
 
     def add(self, segments: Iterable[Segment]) -> None:
         """Continue with the next segments."""
-        for start_ms, end_ms, _, _, _ in segments:
+        for start_ms, end_ms, _, _, _, _ in segments:
             if start_ms != self._end_ms:
                 self._count()
                 self._start_ms = start_ms
@@ -173,11 +173,11 @@ class ValidTime:
         for index in range(max(first, 0), end):
             self._valid_ms[index] += min(end_ms, edges_ms[index + 1]) - max(start_ms, edges_ms[index])
 
-    def shares(self, now_ms: int) -> Iterator[float]:
-        """Finish, and return the valid share of each interval's elapsed time. It is rounded down to 0.01 %."""
+    def shares(self, now_ms: int, rounding: Callable[[float], int] = floor) -> Iterator[float]:
+        """Finish, and return the valid share of each interval's elapsed time, rounded to 0.01 %."""
         self._count()
         for valid_ms, (start_ms, end_ms) in zip(self._valid_ms, pairwise(self._edges_ms), strict=True):
-            yield valid_ms * 10_000 // max(1, min(end_ms, now_ms) - start_ms) / 10_000
+            yield rounding(valid_ms * 10_000 / max(1, min(end_ms, now_ms) - start_ms)) / 10_000
 
 
 class Interpolation:
@@ -241,7 +241,7 @@ class Changes:
     def add(self, segments: Iterable[Segment]) -> None:
         """Of several readings with the same time, the last one counts."""
         times_ms, values = self.times_ms, self.values
-        for start_ms, end_ms, value, _, _ in segments:
+        for start_ms, end_ms, value, _, _, _ in segments:
             if start_ms == end_ms:
                 continue
             if times_ms and times_ms[-1] == start_ms:  # the previous value is replaced, and does not end

@@ -11,7 +11,8 @@ from collections import defaultdict
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import closing
 from functools import partial
-from math import isfinite
+from math import ceil, isfinite
+from operator import attrgetter
 from typing import NamedTuple
 
 from headworks.errors import Error, NotFound, Refused, Unavailable
@@ -85,7 +86,7 @@ class Column(NamedTuple):
 
 
 class SignalTable(NamedTuple):
-    """Booleans are 0 and 1, and an invalid value is None. Intervals have a last column with their coverage."""
+    """Booleans are 0 and 1, and an invalid value is None. Intervals end with their coverage and uncertain share."""
 
     times_ms: Sequence[int]
     columns: Sequence[Column]
@@ -132,6 +133,7 @@ class _Attempt:
             self._summary_width_ms = summary_width_ms(export.edges_ms[1:-1])  # the reader cuts at the outer ones
         self._warnings = list[str]()
         self._coverage = array("d", [1.0]) * len(export.edges_ms[1:] if export.edges_ms else ())  # of the worst signal
+        self._uncertain = array("d", [0.0]) * len(self._coverage)  # likewise
         self.columns = dict[int, Column]()
 
     def run(self) -> Generator[None, None, SignalTable]:
@@ -154,7 +156,8 @@ class _Attempt:
             elif not column.is_kind_known:
                 self._warnings.append(f"the interval of {heading} is unknown, so each value lasts until the next one")
         if export.edges_ms is not None:
-            return SignalTable(export.edges_ms[:-1], [*columns, Column(self._coverage, None, True)], self._warnings)
+            shares = [Column(values, None, True) for values in (self._coverage, self._uncertain)]
+            return SignalTable(export.edges_ms[:-1], columns + shares, self._warnings)
         times_ms = yield from self._joint_times([item.values for item in columns if isinstance(item.values, Changes)])
         return SignalTable(times_ms, columns, self._warnings)
 
@@ -199,14 +202,16 @@ class _Attempt:
             target = resampler_for(export.method, export.edges_ms, signal_type, number_of)
         is_kind_known = True
         valid_time = ValidTime(export.edges_ms) if export.edges_ms else None
+        uncertain_time = ValidTime(export.edges_ms) if export.edges_ms else None
         if self._summary_width_ms and texts is None:
             parts = reader.summarised_segments(signal, self._summary_width_ms, partial(value_of_run, export.method))
         else:
             parts = reader.segments(signal)
         for segments in parts:
             target.add(segments)
-            if valid_time:
+            if valid_time and uncertain_time:
                 valid_time.add(segments)
+                uncertain_time.add(filter(attrgetter("is_uncertain"), segments))
             if isinstance(target, Changes):
                 export.limits.check(len(target.times_ms), len(export.signals))
             is_kind_known = is_kind_known and all(segment.kind != "unknown" for segment in segments)
@@ -215,8 +220,9 @@ class _Attempt:
             yield
         if isinstance(target, Changes):  # as in a trend, although its source has yet to confirm the last seconds
             target.hold_if(reader.validity_of(signal).awaits_news)
-        if valid_time:
+        if valid_time and uncertain_time:
             self._coverage = array("d", map(min, self._coverage, valid_time.shares(reader.period.stop)))
+            self._uncertain = array("d", map(max, self._uncertain, uncertain_time.shares(reader.period.stop, ceil)))
         values = target if isinstance(target, Changes) else target.finish()
         self.columns[position] = Column(values, texts, is_kind_known)
         return not (isinstance(target, Interpolation) and target.awaits_reading_at(reader.period.stop))

@@ -23,8 +23,9 @@ _ARROW: dict[ColumnType, pa.DataType] = {"time": TIME, "text": pa.string()}
 _NOTE_WARNINGS: dict[tuple[NoteKind, ...], str] = {
     COUNTER_GUESSES: "a counter needed a guess in {}",
     ("uncertain",): "uncertain readings count in {}",
-    ("unknown",): "the interval of a signal is unknown in {}, so an outage may be overlooked; for future readings, "
-    "set the stage's `device_interval`; a report's `hold` also applies to stored ones, but overrides every interval",
+    ("unknown",): "the interval of a signal is unknown in {}, so an outage may be overlooked; set the report's `hold`, "
+    "which overrides every interval, or for future readings, `device_interval` on the stage that receives the "
+    "messages; an interval also applies to derived topics, unless a stage changes the key or filters by state or time",
     ("repeated",): "readings with the same time and value count in {}; if they are copies and not separate events, "
     "remove them with `hw topic correct --deduplicate`",
     ("skipped",): "the total of an interval is missing from {}",

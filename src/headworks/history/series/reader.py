@@ -248,7 +248,9 @@ class SeriesReader:
                     times_ms, end = points.times_ms[start : start + run.count], start + run.count - 1
                     values = repeat(self.shown_text(run.text)) if run.text is not None else points.values[start:end]
                     kind = validity.timeline.timing_at(run.first_ms).kind
-                    segments += map(Segment, times_ms, times_ms[1:], values, times_ms, repeat(kind))
+                    segments += map(
+                        Segment, times_ms, times_ms[1:], values, times_ms, repeat(kind), repeat(run.is_uncertain)
+                    )
                 before, start = run, start + run.count
             yield segments
         if before is not None:
@@ -273,7 +275,9 @@ class SeriesReader:
                 segments += self._held(validity, before, run.first_ms, is_text=False)
                 if run.count > 1 and not isnan(run.last):
                     kind = validity.timeline.timing_at(run.first_ms).kind
-                    segments.append(Segment(run.first_ms, run.last_ms, value_of(run), run.first_ms, kind))
+                    segments.append(
+                        Segment(run.first_ms, run.last_ms, value_of(run), run.first_ms, kind, run.is_uncertain)
+                    )
                 before = run
             yield segments
         if before is not None:
@@ -288,7 +292,7 @@ class SeriesReader:
         if run.last_ms in self.period and run is not validity.state and (not parts or parts[0][0] > run.last_ms):
             parts.insert(0, (run.last_ms, run.last_ms))
         kind = validity.timeline.timing_at(run.last_ms).kind
-        return [Segment(*part, value, run.last_ms, kind) for part in parts]
+        return [Segment(*part, value, run.last_ms, kind, run.is_uncertain) for part in parts]
 
     def _value(self, run: SignalRun, *, is_text: bool) -> float | str | None:
         if run.text is not None and is_text:

@@ -12,13 +12,14 @@ from headworks.model.cluster.origin import NODE_HEADER
 from headworks.model.signals.validity import (
     INVALID_HEADER,
     UNCERTAIN_HEADER,
+    Rating,
     declared_quality,
     invalid_fields,
     quality_named,
     voids_values,
 )
 from headworks.records.doubtful_readings import has_doubt, inherited_quality, is_rated, rating_of
-from headworks.records.event_order import RETAINED
+from headworks.records.event_order import RETAINED, WRONG_CLOCK
 from headworks.records.sql.rows import plain_value
 from headworks.records.typed_records import raw_types
 from headworks.streams.log.record_batch import Fields, Headers, Record
@@ -48,8 +49,8 @@ def record_points(records: Sequence[Fields], wanted: Wanted, rules: Rules) -> di
             _bare(record) if item is MISSING else item for record, item in zip(records, documents, strict=True)
         ]
     may_be_bad = any(map(inherited_quality, all_headers)) or has_doubt(values)
-    may_be_uncertain = may_be_bad or any(UNCERTAIN_HEADER in dict(headers) for headers in all_headers)
-    ratings = [rating_of(Record(*record)) for record in records] if may_be_uncertain else []
+    may_be_uncertain = may_be_bad or any(UNCERTAIN_HEADER in dict(own) or WRONG_CLOCK in own for own in all_headers)
+    ratings = list(map(_rating, records)) if may_be_uncertain else []
     rows_of_series = _rows_of_series(records, rules)
     points = dict[Signal, Points]()
     for field in wanted.fields:
@@ -67,6 +68,12 @@ def record_points(records: Sequence[Fields], wanted: Wanted, rules: Rules) -> di
                     uncertain=uncertain and bytes(map(uncertain.__getitem__, rows))
                 )
     return points
+
+
+def _rating(record: Fields) -> Rating:
+    """A reading whose time is in doubt is uncertain, as in an archive."""
+    rating = rating_of(Record(*record))
+    return rating._replace(quality="uncertain") if WRONG_CLOCK in _headers(record) else rating
 
 
 def _bare(record: Fields) -> Any:

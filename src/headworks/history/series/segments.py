@@ -24,6 +24,7 @@ class Segment(NamedTuple):
     value: float | str
     reading_ms: int
     kind: SignalKind
+    is_uncertain: bool = False
 
 
 class Validity(NamedTuple):

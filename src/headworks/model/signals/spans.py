@@ -8,7 +8,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from headworks.model.signals.validity import Recovery, Timing
+from headworks.model.signals.validity import UNKNOWN, Recovery, Timing
 
 PATH, NODES_PATH, KEEPS_STATES_PATH = "/v1/signals/spans", "/v1/nodes/spans", "/v1/self/stage/spans"
 SAVE_PATH = f"{PATH}/save"
@@ -56,6 +56,18 @@ class CollectingSource(msgspec.Struct, omit_defaults=True):
     origin: str = ""  # the edge node that runs it
     is_load: bool = False
     fields: list[str] = []  # those that a load contained, in lower case
+    window_s: float | None = None  # `TopicGraph.window_s` of the topic for which it was requested; not stored
+
+    def timing_in(self, derivation: Derivation, enrolled: Timing) -> Timing:
+        """The timing of a device's results. A skipped sample leaves a gap, but a skipped change leaves no trace."""
+        if derivation != "reduced":
+            return enrolled
+        if self.window_s is None or enrolled.kind == "on_change":
+            return UNKNOWN
+        if enrolled.interval_s >= self.window_s:
+            return enrolled
+        longest_s = self.window_s + (3600 if self.window_s % 86400 == 0 else 0)  # a day may have 25 hours
+        return Timing("sampled", self.window_s, longest_s)
 
 
 class CollectingSources(msgspec.Struct):

@@ -68,6 +68,14 @@ class Rating(NamedTuple):
     invalid: frozenset[str] = frozenset()
     uncertain: frozenset[str] = frozenset()
 
+    @property
+    def substitutes(self) -> frozenset[str]:
+        """The fields with a value that a stage has computed from an invalid one. They are in both sets.
+
+        Stages and rules skip them. The history, in which only a null can be invalid, counts them as uncertain.
+        """
+        return self.invalid & self.uncertain
+
     def of(self, names: Collection[str]) -> Quality:
         """The worst quality among these case-folded fields."""
         if self.quality == "bad" or not self.invalid.isdisjoint(names):

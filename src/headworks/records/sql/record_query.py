@@ -36,6 +36,7 @@ from headworks.model.stage.record_counts import Outcome
 from headworks.records.doubtful_readings import rating_of, ratings_of, with_doubt_of, with_own_quality
 from headworks.records.event_order import order_ms
 from headworks.records.record_groups import RecordGroup
+from headworks.records.result_fields import QueryFields
 from headworks.records.sql.comparisons import UNCONVERTED, Comparisons, register_conversions
 from headworks.records.sql.counters import Counters
 from headworks.records.sql.divisions import Divisions, column_name
@@ -106,6 +107,7 @@ class RecordQuery:
         )
         self.reads_quality = QUALITY in self._reader.names
         self._inherits_doubt = inherits_doubt and not self._reader.is_filter and not self.reads_quality
+        self._with_doubt = partial(with_doubt_of, names=self._reader.names, rater=QueryFields(self.sql))
         self._needs_rating = self._inherits_doubt or bool(self.state.counters and not self.reads_quality)
         self._earlier = {table: EarlierRows(self.state.columns_of(table)) for table in STATE_TABLES}
         self._sets_key = computes(self.sql, "key")
@@ -202,8 +204,7 @@ class RecordQuery:
         if self._sets_quality:
             return list(map(with_own_quality, results))
         if self._inherits_doubt and (is_void or self.has_marker or self.rating is not GOOD):
-            names = self._reader.names
-            return [with_doubt_of(record, item, names, is_void=is_void, has_marker=self.has_marker) for item in results]
+            return [self._with_doubt(record, item, is_void=is_void, has_marker=self.has_marker) for item in results]
         return results
 
     def outcome(self, results: Sequence[Record]) -> Outcome:
@@ -268,7 +269,7 @@ class RecordQuery:
         if self._sets_quality and outputs:
             return list(map(with_own_quality, outputs))
         if self._inherits_doubt and outputs:
-            return _with_doubts(records, results, outputs, self._reader.names)
+            return _with_doubts(records, results, outputs, self._with_doubt)
         return outputs
 
     def scan(self, group: RecordGroup, digit: str) -> tuple[Batch, str]:
@@ -346,14 +347,17 @@ class RecordQuery:
 
 
 def _with_doubts(
-    records: Sequence[Record], rows: Sequence[Sized], outputs: list[Record], names: Collection[str]
+    records: Sequence[Record],
+    rows: Sequence[Sized],
+    outputs: list[Record],
+    with_doubt: Callable[[Record, Record], Record],
 ) -> list[Record]:
     """`rows` has those of each record, and each row has an output."""
     if doubtful := ratings_of(records):
         starts = list(accumulate(map(len, rows), initial=0))
         for index in doubtful:
             for at in range(starts[index], starts[index + 1]):
-                outputs[at] = with_doubt_of(records[index], outputs[at], names)
+                outputs[at] = with_doubt(records[index], outputs[at])
     return outputs
 
 

@@ -25,6 +25,7 @@ from headworks.errors import Refused
 from headworks.model.records.field_types import BOOLEAN, FLOAT64, INT64, JSON, JSON_NULL, TEXT, FieldType, FieldTypes
 from headworks.model.records.wire_format import VALUE_ID_HEADER
 from headworks.model.signals.device_values import SECONDS_MAX, in_utc, seconds_of, stage_zone
+from headworks.records.event_order import with_time_headers
 from headworks.records.record_runs import RUN_RECORDS_MIN
 from headworks.records.sql.expressions import UNKNOWN, Origin, result_origins
 from headworks.records.sql.rows import Batch, Layout, headers_column
@@ -141,7 +142,7 @@ class ResultPlan:
                 zone = self._zone if is_field else UTC
                 time_ms = time_ms if value == time_ms / 1000 else milliseconds(value, zone, time_ms)
             elif value != headers_column(source):
-                headers = _headers(value)
+                headers = with_time_headers(source, source._replace(headers=_headers(value))).headers
         data = self._value(row, source, values, fields)
         return Record(key, data, without_types(headers) + self._types if headers else self._types, time_ms)
 

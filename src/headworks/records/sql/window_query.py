@@ -124,7 +124,7 @@ class WindowQuery:
         self._database.window = None if end_ms is None else (time_ms / 1000, end_ms / 1000)
         self._columns, self._types = {name: name for name in METADATA_COLUMNS}, {}
         self._text_columns = set()
-        self.validity.doubtful.clear()
+        self.validity.begin()
         failed = dict[int, str]()
         received = 0
         try:

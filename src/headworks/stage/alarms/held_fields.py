@@ -312,7 +312,8 @@ class HeldFields:
         for name, value in fields.items():
             if (folded := name.casefold()) in self._names:
                 is_uncertain = rating.of([folded]) == "uncertain"
-                readings[folded] = Reading(encode_exact({name: value}), time_ms, is_uncertain, record.key)
+                member = {name: None if folded in rating.substitutes else value}
+                readings[folded] = Reading(encode_exact(member), time_ms, is_uncertain, record.key)
         return readings
 
     def _with_readings(self, record: Record, readings: _Readings, time_ms: int = 0) -> Record:

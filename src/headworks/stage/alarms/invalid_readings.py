@@ -59,7 +59,7 @@ class InvalidReadings:
         if self._tests_quality:
             return False
         rating = rating_of(record)
-        return rating.quality != "good" or not rating.uncertain.isdisjoint(self._fields)
+        return rating.quality != "good" or not (rating.uncertain - rating.invalid).isdisjoint(self._fields)
 
     def is_void(self, record: Record) -> bool:
         """Whether the rule reads a value of a bad record. Its nulls remain, for rules such as `level is null`."""
@@ -68,7 +68,11 @@ class InvalidReadings:
         return any(field_of(record, name) is not None for name in self._fields - {"key", "time", "headers"})
 
     def lacks_input(self, comparison: Comparison, record: Record) -> bool:
-        """Whether a comparison reads an outage marker, or compares text with a number, as in `'E-17' < 3`."""
+        """Whether a comparison reads a substitute or an outage marker, or compares text with a number: `'E-17' < 3`."""
+        if not self._tests_quality and not rating_of(record).substitutes.isdisjoint(
+            map(str.casefold, comparison.fields)
+        ):
+            return True
         values = [field_of(record, name) for name in comparison.fields if name.casefold() != QUALITY]
         if not any(isinstance(value, str) for value in values):
             return False

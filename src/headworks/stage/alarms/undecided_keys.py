@@ -80,4 +80,5 @@ def _describe(fields: tuple[str, ...], keys: list[bytes]) -> str:
     if len(keys) > NAMED_MAX:
         names += f" and {len(keys) - NAMED_MAX:,} more"
     limits = " and ".join(f"`{field}`" for field in fields)
-    return f"the rule cannot check {names} against {limits}, which {'is' if len(fields) == 1 else 'are'} missing"
+    verb = "is" if len(fields) == 1 else "are"
+    return f"the rule cannot check {names} against {limits}, which {verb} missing or invalid"

@@ -88,7 +88,7 @@ def readings_in(record: Record, names: Collection[str]) -> dict[str, Any]:
         values = dict.fromkeys(names) | {QUALITY: given.get(QUALITY, "bad")}
     elif all(value is None for value in values.values()):
         return dict.fromkeys(names)
-    values = dict.fromkeys(rating.invalid) | values
+    values = dict.fromkeys(rating.invalid) | values | dict.fromkeys(rating.substitutes)
     values["time"] = record.timestamp_ms / 1000
     return {name: values[name] for name in names if name in values}
 

@@ -13,8 +13,8 @@ import os
 import subprocess
 import threading
 from codecs import BOM_UTF8
-from collections import Counter, defaultdict
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from types import MappingProxyType
@@ -28,7 +28,6 @@ from headworks.model.escaping import encode_json
 from headworks.model.records.field_types import FieldTypes
 from headworks.model.stage.record_counts import Outcome, RecordCounts
 from headworks.native import IS_WINDOWS, programs, signals
-from headworks.records.doubtful_readings import rating_of, ratings_of, with_doubt_of_any
 from headworks.records.record_fields import RecordFields
 from headworks.records.sql.coverage import Coverage, missing_field_warnings
 from headworks.records.sql.record_query import RecordQuery, without_stale_schema_ids
@@ -41,6 +40,7 @@ from headworks.records.typed_records import (
     with_infinities,
     without_types,
 )
+from headworks.stage.transforms.program_results import NO_TIME, Inheritance
 from headworks.streams.log.record_batch import Record
 lazy from headworks.stage.transforms.lookups import Lookups
 
@@ -184,20 +184,23 @@ class WithOffsets:
 class Program:
     """A program that reads and writes JSON Lines. `stopping` is set when the stage stops."""
 
-    warning = ""
-
     def __init__(
         self, command: Sequence[str], env: Mapping[str, str] | None = None, stopping: threading.Event | None = None
     ) -> None:
         self._command, self._env, self._stopping = list(command), env, stopping
+        self._inheritance = Inheritance()
+
+    @property
+    def warning(self) -> str:
+        return self._inheritance.warning
 
     def apply(self, topic: str, partition: int, records: Sequence[Record]) -> Result:
         if not records:
             return Result([])
-        inputs = {RecordFields(partition, record).line(topic): record for record in records}
-        lines = b"".join(line + b"\n" for line in inputs)
+        lines = [RecordFields(partition, record).line(topic) for record in records]
+        inputs = dict(zip(lines, records, strict=True))
         try:
-            completed = self._run(lines)
+            completed = self._run(b"\n".join(lines) + b"\n")
         except OSError as error:
             raise Unavailable(f"cannot start {self._command[0]}: {error.strerror}") from error
         except subprocess.TimeoutExpired as error:
@@ -215,12 +218,11 @@ class Program:
         input_types, results = {*map(raw_types, records)} - {None}, []
         for line in output_lines:
             if (result := inputs.get(line)) is None:
-                result = record_of_line(line, records[-1].timestamp_ms)
+                result = record_of_line(line, NO_TIME)
                 if raw_types(result) in input_types:  # copied from a record that the program has changed
                     result = result._replace(headers=without_types(result.headers))
             results.append(result)
-        if ratings_of(records):
-            results = _with_doubts(records, results)
+        results = self._inheritance.of_batch(records, results)
         shortfall = range(len(results), len(records))  # a program does not report which inputs it dropped
         return Result(results, outcomes={"filtered": shortfall} if shortfall else {})
 
@@ -238,34 +240,6 @@ class Program:
                     with suppress(OSError):
                         signals.send(pid, signals.KILL)
         return subprocess.CompletedProcess(self._command, process.returncode, out, err)
-
-
-def _with_doubts(records: Sequence[Record], results: list[Record]) -> list[Record]:
-    """Trace the results of a program to its input: by their order if each record has one, or else by key and time.
-
-    A result without a time has that of the last record.
-    """
-    default_ms = records[-1].timestamp_ms
-    pairs = list(zip(records, results, strict=False))
-    has_same_times = all(result.timestamp_ms in (record.timestamp_ms, default_ms) for record, result in pairs)
-    if len(results) == len(records) and has_same_times:
-        return [with_doubt_of_any([record], result) for record, result in pairs]
-    by_trace = defaultdict[tuple[Hashable, ...], list[Record]](list)
-    for record in records:
-        for trace in ((record.key, record.timestamp_ms), (record.timestamp_ms,), (record.key,), ()):
-            by_trace[trace].append(record)
-    sources = {trace: _distinctly_rated(group) for trace, group in by_trace.items()}
-    has_times = any(result.timestamp_ms != default_ms for result in results)
-    marked = []
-    for result in results:
-        by_time = [(result.key, result.timestamp_ms), (result.timestamp_ms,)] if has_times else []
-        traces: list[tuple[Hashable, ...]] = [*by_time, (result.key,), ()]
-        marked.append(with_doubt_of_any(next(sources[item] for item in traces if item in sources), result))
-    return marked
-
-
-def _distinctly_rated(records: Sequence[Record]) -> list[Record]:
-    return list({rating_of(record): record for record in records}.values())
 
 
 def record_of_line(line: bytes, time_ms: int) -> Record:

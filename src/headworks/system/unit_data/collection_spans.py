@@ -84,6 +84,7 @@ class CollectionSpans:
         """The sources whose records reach a topic of this node. Each has it as its only topic."""
         self._refresh()
         graph, nodes, now_ms = self._graph(), self._context.nodes, self._now_ms()
+        window_s = graph.window_s(topic)
         sources = list[CollectingSource]()
         for node, log in self._logs.items():
             is_running = node == OWN or bool(nodes.members and nodes.members.is_up(node))
@@ -92,7 +93,7 @@ class CollectionSpans:
                     spans = source.spans
                     if source.is_open and is_running and not source.origin:  # an edge node delivers with a delay
                         spans = [*spans[:-1], replace(spans[-1], end_ms=max(now_ms, spans[-1].end_ms))]
-                    sources.append(replace(source, topics={topic: derivation}, spans=spans))
+                    sources.append(replace(source, topics={topic: derivation}, spans=spans, window_s=window_s))
         return sources
 
     def has_signals(self, topic: str) -> bool:

@@ -15,9 +15,11 @@ from headworks.errors import Error
 from headworks.foundation.file_timeouts import call_with_timeout
 from headworks.home import Layout
 from headworks.model.health.conditions import Condition, Kind
+from headworks.model.stage.graph import reachable
 from headworks.model.state import State
 from headworks.names import short
 from headworks.system.context import SystemContext
+lazy from headworks.connector_api.registry import TARGETS, parse_address
 lazy from headworks.streams.client.connect import connect
 lazy from headworks.streams.client.dead_letter_backlog import pending_dead_letters
 lazy from headworks.streams.client.late_letters import LateLetters, LateLetterScan
@@ -101,12 +103,18 @@ class DeadLetterConditions:
 def _recompute(state: State, position_name: str, oldest_ms: int) -> str:
     """The advice for the late records of a stage, which may run on another node."""
     units = state.spec.units.values() if state.spec is not None else ()
+    stages = {unit.full_name: unit.stage for unit in units if unit.stage and not unit.stage.rule}
     names = (
         unit.full_name
         for unit in units
         if unit.stage and unit.stage.position_name(unit.app, unit.name) == position_name
     )
-    stage = short(next(names, position_name.replace(".", "/", 1)))
+    name = next(names, position_name.replace(".", "/", 1))
+    stage = short(name)
+    if name in stages:
+        targets = (target for reached in reachable(stages, [name]) for target in stages[reached].targets)
+        if not any(TARGETS[parse_address(target).kind].recompute for target in targets):
+            return f"increase the `late` of {stage} (written results cannot be repaired without a table or archive); "
     start = datetime.fromtimestamp(max(oldest_ms, 0) // 1000, UTC)
     return f"hw stage recompute {stage} --from {start:%Y-%m-%dT%H:%M:%SZ} (repairs the windows of the late records); "
 
