@@ -40,10 +40,16 @@ def use_free_port(home: Path) -> None:
 
 
 def assert_kept(old: Any, new: Any) -> None:
-    """Objects may gain fields. A state such as `active` depends on the clock, and is not compared."""
+    """Objects may gain fields. A state such as `active` depends on the clock, and is not compared.
+
+    Neither is the advice that follows a warning.
+    """
     if isinstance(old, dict):
         for name in old.keys() - {"state"}:
-            assert_kept(old[name], new[name])
+            if name == "warnings":
+                assert_kept(*([str(text).partition("; ")[0] for text in side[name]] for side in (old, new)))
+            else:
+                assert_kept(old[name], new[name])
     elif isinstance(old, list):
         assert len(old) == len(new), new
         for pair in zip(old, new, strict=True):

@@ -1,17 +1,20 @@
 """Recording collection spans, copying them to a server, and following them to derived topics."""
 
 import msgspec
+import pytest
 from msgspec.structs import replace
 
 from headworks.model.signals.device_readings import SourceStatus
 from headworks.model.signals.spans import CollectingSources, Enrolment, Span
 from headworks.model.signals.validity import ON_CHANGE, Timing
+from headworks.model.state import State
 from headworks.signals import collection_log
 from headworks.signals.collection_log import CollectionLog, CollectionRecorder
 from headworks.signals.collection_topics import TopicGraph
 from headworks.signals.states import StageDevices, StageSettings
 from headworks.stage.signals.feed import DeviceFeed
 from headworks.streams.log.record_batch import Record
+from headworks.system.health.sources import dead_letters
 from support.config import loaded_from
 from support.spans import source
 
@@ -212,3 +215,12 @@ def test_a_topic_has_the_length_of_the_windows_that_reach_it(tmp_path):
     graph = TopicGraph(loaded_from(tmp_path, text.replace("\n    ", "\n")).spec.units.values(), shares_topics=False)
     lengths_s = {"raw": 0, "copies": 0, "means": 10, "scaled": 10, "changes": None, "mixed": None}
     assert {topic: graph.window_s(topic) for topic in lengths_s} == lengths_s
+
+
+@pytest.mark.parametrize(
+    ("target", "advice"), [("means", "increase the `late` of means"), ("parquet:means", "hw stage recompute means")]
+)
+def test_late_records_get_advice_that_their_stage_accepts(tmp_path, target, advice):
+    stage = f'{{from: raw, window: 10s, sql: "select avg(u) as u from records", to: "{target}"}}'
+    spec = loaded_from(tmp_path, f"platform: plant\ntopics: {{raw: {{}}}}\nstages:\n  means: {stage}\n").spec
+    assert dead_letters._recompute(State(spec=spec), "main.means", 0).startswith(advice)

@@ -41,6 +41,13 @@ def test_attributes_omitted_by_a_plugin_are_preserved(home: str) -> None:
     assert result.records == [given("")._replace(value=b"\xff"), Record(None, b"text", (), 1500)] and not result.failed
 
 
+def test_a_result_with_its_own_headers_inherits_the_validity_of_its_input(home: str) -> None:
+    marks = (("hw-historical", b"1"), ("hw-invalid", b'["value"]'), ("hw-types", b'{"value":"float64"}'))
+    record = given("{'value': {'u': 0}, 'headers': {}}")._replace(headers=marks)
+    (result,) = PluginTransform(home, "answer", {}).apply("t", 0, [record]).records
+    assert dict(result.headers) == {"hw-historical": b"1", "hw-quality": b"bad"}
+
+
 @pytest.mark.parametrize(
     "code", ["1 / 0", "gzip.decompress(b'no gzip')", "'text'", "5", "{'level': 1}", "[{'value': 1}, {'value': gzip}]"]
 )
