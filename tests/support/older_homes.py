@@ -42,12 +42,14 @@ def use_free_port(home: Path) -> None:
 def assert_kept(old: Any, new: Any) -> None:
     """Objects may gain fields. A state such as `active` depends on the clock, and is not compared.
 
-    Neither is the advice that follows a warning.
+    Neither is the advice that follows a warning. A report's row may gain notes.
     """
     if isinstance(old, dict):
         for name in old.keys() - {"state"}:
             if name == "warnings":
                 assert_kept(*([str(text).partition("; ")[0] for text in side[name]] for side in (old, new)))
+            elif name == "notes" and isinstance(old[name], str):
+                assert set(old[name].split("; ")) - {""} <= set(new[name].split("; ")), new
             else:
                 assert_kept(old[name], new[name])
     elif isinstance(old, list):
@@ -55,7 +57,7 @@ def assert_kept(old: Any, new: Any) -> None:
         for pair in zip(old, new, strict=True):
             assert_kept(*pair)
     else:
-        assert (old, type(old)) == (new, type(new))
+        assert (old, type(old)) == (new, type(new)), f"{old!r} is now {new!r}"
 
 
 def broker(here: Site) -> str:
