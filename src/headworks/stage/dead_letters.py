@@ -14,9 +14,9 @@ from headworks.stage.route import Route
 from headworks.streams.client import dead_letters
 from headworks.streams.client.dead_letter_topics import DeadLetterTopics
 from headworks.streams.client.interface import KafkaClient
-from headworks.streams.client.overwrites import RECORD_KEY, Overwrites
 from headworks.streams.client.records import cut
 from headworks.streams.log.record_batch import Headers, Record
+lazy from headworks.streams.client.overwrites import RECORD_KEY, Overwrites
 
 _PLACEHOLDER = re.compile(r"\{([^{}/]+)\}")
 

@@ -17,10 +17,10 @@ from headworks import plugins
 from headworks.errors import Refused, Unavailable
 from headworks.records.typed_records import without_stale_types
 from headworks.stage.plugin_loading import PluginWatch, exception_text, load_transform
-from headworks.stage.transforms.program_results import Inheritance
 from headworks.stage.transforms.transform import Result, value_bytes
 from headworks.streams.log.record_batch import Record
 from headworks.unit.topics import message_of
+lazy from headworks.stage.transforms.program_results import Inheritance
 
 KEYS = ("key", "value", "time", "headers")
 _calling = threading.Lock()  # each target has its own thread, and plugins need not be thread-safe

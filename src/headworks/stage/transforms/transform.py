@@ -40,9 +40,9 @@ from headworks.records.typed_records import (
     with_infinities,
     without_types,
 )
-from headworks.stage.transforms.program_results import NO_TIME, Inheritance
 from headworks.streams.log.record_batch import Record
 lazy from headworks.stage.transforms.lookups import Lookups
+lazy from headworks.stage.transforms.program_results import NO_TIME, Inheritance
 
 PROGRAM_S_MAX = 300.0  # for one batch
 STDERR_CHARS_MAX = 500
