@@ -42,12 +42,13 @@ def use_free_port(home: Path) -> None:
 def assert_kept(old: Any, new: Any) -> None:
     """Objects may gain fields. A state such as `active` depends on the clock, and is not compared.
 
-    Neither is the advice that follows a warning. A report's row may gain notes.
+    Neither is the advice that follows a warning. A report may gain notes and warnings.
     """
     if isinstance(old, dict):
         for name in old.keys() - {"state"}:
             if name == "warnings":
-                assert_kept(*([str(text).partition("; ")[0] for text in side[name]] for side in (old, new)))
+                before, now = ({str(text).partition("; ")[0] for text in side[name]} for side in (old, new))
+                assert before <= now, now
             elif name == "notes" and isinstance(old[name], str):
                 assert set(old[name].split("; ")) - {""} <= set(new[name].split("; ")), new
             else:
