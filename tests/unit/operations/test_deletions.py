@@ -2,6 +2,7 @@
 
 import os
 import time
+from copy import copy
 from pathlib import Path
 
 import pytest
@@ -115,6 +116,7 @@ def test_backups_count_once_there_is_one(tmp_path: Path) -> None:
     ],
 )
 def test_a_refused_request_is_repeated_only_with_consent(consent: Consent, expected: list[bool]) -> None:
+    consent = copy(consent)  # it remembers the answer
     sent = list[bool]()
 
     def request(is_allowed: bool) -> None:
