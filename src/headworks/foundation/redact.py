@@ -110,7 +110,7 @@ class Redactor:
 
     def cleaned_response(self, response: Any) -> Any:
         """Like `cleaned`, but a reading that equals a secret also becomes the mark. Its type changes, so this suits
-        only a response on its way to a user.
+        only responses that are displayed.
         """
         return self.cleaned(self._without_numbers(response) if self.numbers else response)
 

@@ -147,7 +147,7 @@ def record_gap(home: Path, gap: str) -> None:
 
 
 def gap_conditions(home: Path) -> Iterator[Condition]:
-    """An incomplete backup is reported until a complete one follows, whoever has made it."""
+    """An incomplete backup is reported until a complete one follows, manual or scheduled."""
     if gap := read_status(home, LastBackup).gap:
         fix = "Repair or exclude what it lacks, and back up again."
         yield Condition("backup-incomplete", f"the last backup is incomplete: {gap}", fix, kind=Kind.BACKUP, final=True)

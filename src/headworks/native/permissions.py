@@ -16,7 +16,7 @@ def copy_permissions(model: os.stat_result, tree: Path) -> None:
     if sys.platform == "win32":  # files inherit the directory's ACL
         return
     file_mode = model.st_mode & 0o777
-    directory_mode = 0o700 | file_mode | (file_mode & 0o444) >> 2  # whoever may read may also search
+    directory_mode = 0o700 | file_mode | (file_mode & 0o444) >> 2  # each read bit implies the execute bit
     for _, _, names, directory in os.fwalk(tree, topdown=False):
         for name in names:
             fd = os.open(name, os.O_RDONLY | O_NOFOLLOW, dir_fd=directory)

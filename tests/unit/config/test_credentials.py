@@ -226,3 +226,12 @@ def test_a_literal_token_of_a_chat_or_repository_is_refused(tmp_path, template):
         loaded_from(tmp_path, f"platform: p\n{template % 'T0/B0/hunter2'}")
     assert ["literal password" in item.message for item in error.value.errors] == [True]
     assert loaded_from(tmp_path, f"platform: p\n{template % '${secret:s}'}").spec.name == "p"
+
+
+def test_a_webhook_takes_a_token_without_tls_only_on_loopback_or_on_request(tmp_path):
+    stage = "platform: p\nstages: {s: {from: 'webhook:/in?token=${secret:s}%s', listen: {http: 'tcp://%s:80'}, to: t}}"
+    with pytest.raises(ConfigError) as error:
+        loaded_from(tmp_path, stage % ("", "0.0.0.0"))
+    assert [item.message for item in error.value.errors] == ["the token would cross the network unencrypted"]
+    for settings in (("&insecure=true", "0.0.0.0"), ("", "127.0.0.1")):
+        assert list(loaded_from(tmp_path, stage % settings).spec.units) == ["main/s"]

@@ -195,7 +195,7 @@ def _check_live_source(declared: Declared, settings: Stage, source: str, targets
         connector = SOURCES[parse_with_placeholders(source).kind]
         if connector.replayable:
             return
-        if connector.check_listen is not None:
+        if connector.check_listen is not None and not declared.context.report.is_registered:
             sockets = [declared.text(text, "listen", name) for name, text in settings.listen.items()]
             if problem := connector.check_listen(
                 parse_with_placeholders(source), sockets, is_published=bool(settings.publish or settings.proxy)

@@ -188,6 +188,9 @@ def _check_listen(address: Address, sockets: Collection[str], *, is_published: b
         return Problem("a webhook needs a socket", 'add `listen: {http: "tcp://127.0.0.1:8080"}`')
     if not address.options.keys() & {"token", "secret"} and (is_published or not all(map(_LOCAL.fullmatch, sockets))):
         return Problem("a webhook that other machines can reach needs a token", "append `?token=${secret:NAME}`")
+    if "token" in address.options and "insecure" not in address.options and not all(map(_LOCAL.fullmatch, sockets)):
+        hint = "listen on 127.0.0.1 and publish the port with TLS; or append `&insecure=true` if you trust the network"
+        return Problem("the token would cross the network unencrypted", hint)
     return None
 
 
@@ -217,6 +220,7 @@ _WEBHOOK_OPTIONS: dict[str, OptionCheck] = {
         "`github` verifies `X-Hub-Signature-256`. `stripe` verifies `Stripe-Signature`, which may be five minutes old",
     ),
     "secret": Option(_matching(r"(?s).+", "`secret` is empty"), "The key of the signature"),
+    "insecure": Option(choice("insecure", "true"), "Accept the `token` without TLS from other machines"),
     "allow_users": Option(
         _matching(r"[^\s,]+(,[^\s,]+)*", "invalid list of users", "write `allow_users=telegraf,1001`"),
         "Further local users who may send to a webhook without `token` or `signature`, separated by commas, or `*`",

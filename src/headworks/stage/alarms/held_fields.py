@@ -74,7 +74,7 @@ _decode, _encode = msgspec.msgpack.Decoder(Held).decode, msgspec.msgpack.Encoder
 
 
 class History(Protocol):
-    """What the platform knows about the devices of the rule's topic."""
+    """The current records and validity of the devices in the rule's topic."""
 
     def is_valid(self, reading: Reading, record: Record) -> bool:
         """Whether neither an outage nor its interval has ended a reading by the time of a record."""
