@@ -38,18 +38,13 @@ def report_of(*measures, **settings):
     return ReportSpec("r", "A report", "readings", measures, **settings)
 
 
-class MemoryCache(dict):
-    def put(self, key, value):
-        self[key] = value
-
-
-def computed(history, report, start_ms, end_ms, *, cache=None, gaps=(), now_ms=None, labels=None, **options):
+def computed(history, report, start_ms, end_ms, *, gaps=(), now_ms=None, labels=None, **options):
     """`history` is an `ArchivedTopic`."""
     calendar = Calendar(BERLIN, SHIFTS, report.day_starts_minute)
     starts = calendar.starts(report.per, range(start_ms, end_ms))
     snapshot = history.snapshot()
     days, loads = StoredDays(snapshot, [], ANY_TIME), list(load_sources(snapshot.journal.timings, report.topic))
-    source = History(days, gaps, labels or TopicLabels(), MemoryCache() if cache is None else cache, sources=loads)
+    source = History(days, gaps, labels or TopicLabels(), sources=loads)
     steps = compute(
         report, calendar, starts, source, now_ms=now_ms or local("2027-01-01"), scratch=history.path.parent, **options
     )
@@ -60,7 +55,7 @@ def of_rows(rows, report, span, scratch, *, calendar=None, gaps=(), now_ms=None,
     """The result for rows in memory, which needs no broker."""
     calendar = calendar or Calendar(BERLIN, SHIFTS, report.day_starts_minute)
     pq.write_table(table_of(rows), path := scratch / "rows.parquet")
-    source = History(StoredDays(None, [path], ANY_TIME), gaps, TopicLabels(), None, sources=sources)
+    source = History(StoredDays(None, [path], ANY_TIME), gaps, TopicLabels(), sources=sources)
     starts = calendar.starts(report.per, span)
     now_ms = now_ms or local("2027-01-01")
     return finished(compute(report, calendar, starts, source, now_ms=now_ms, scratch=scratch, **options))

@@ -14,6 +14,7 @@ from headworks.foundation.durations import duration
 from headworks.foundation.installer import install_command
 from headworks.foundation.timeline import Moment
 from headworks.history.archive_groups import archive_of
+from headworks.home import Layout
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stage.specs import Address, group_of, stage_in
 from headworks.names import short, split_app
@@ -67,6 +68,7 @@ class ParquetArchive:
         self.is_local = self._target.kind in LOCAL_ARCHIVE_KINDS
         _check_extra(self._target)
         self._origin = stage_origin(stage)
+        self._cache = home / Layout.QUERY_CACHE
         self._prefix = file_prefix(group_of(stage.position_name(*split_app(unit.full_name)), self._target))
         self.warning = f"{name} has several Parquet targets; reading {self._target.shown}" if targets[1:] else ""
 
@@ -75,7 +77,7 @@ class ParquetArchive:
         """At least one file. Local files are neither merged nor deleted within the block."""
         storage, _ = self._open()
         with storage.reading():
-            snapshot = ArchiveSnapshot(storage, period)
+            snapshot = ArchiveSnapshot(storage, period, cache=self._cache)
             snapshot.list_all()
             if not snapshot.files:
                 hint = "the stage writes a file after each `every` interval (default: 1h), and when it stops"
@@ -89,7 +91,7 @@ class ParquetArchive:
         retention = self._target.options.get("retention")
         kept_from_ms = round((time.time() - duration(retention)) * 1000) if retention else TIME_MIN
         with storage.reading():
-            snapshot = ArchiveSnapshot(storage, period, self._origin, kept_from_ms)
+            snapshot = ArchiveSnapshot(storage, period, self._origin, kept_from_ms, cache=self._cache)
             snapshot.list_committed(cluster, topic, head_of)
             yield snapshot
 

@@ -33,17 +33,28 @@ from headworks.streams.client.dead_letters import Original
 from headworks.streams.client.interface import KafkaClient
 from headworks.streams.client.topic_lookup import id_of
 from headworks.streams.log.record_batch import Record
+lazy from headworks.history.series.summarised_days import SummarisedDays
 
 
 class ArchiveSnapshot:
     """List the files within `storage.reading()`. Afterwards, a merge can delete them.
 
     With `origin`, files of another origin are omitted. Rows before `kept_from_ms` may have expired.
+    The summaries of a bucket are kept in the directory `cache`.
     """
 
     topic: TopicCoverage  # set by `list_committed`
 
-    def __init__(self, storage: Storage, period: range, origin: str = "", kept_from_ms: int = TIME_MIN) -> None:
+    def __init__(
+        self,
+        storage: Storage,
+        period: range,
+        origin: str = "",
+        kept_from_ms: int = TIME_MIN,
+        *,
+        cache: Path | None = None,
+    ) -> None:
+        self._cache = cache
         self._origin, self.kept_from_ms = origin, kept_from_ms
         self._expired_before_ms, self._uncompared = TIME_MIN, range(0)
         self.storage, self._period = storage, period
@@ -206,6 +217,15 @@ class ArchiveSnapshot:
         """Whether a file may have rows of the period whose key starts with one of the prefixes."""
         summary = self.index.summary(file)
         return self.has_origin(file) and summary.overlaps(self._period) and may_have_keys(summary.keys, key_prefixes)
+
+    def summarised_days(self) -> SummarisedDays:
+        """The files of the history by day, for trends and reports. Call `fill_index` first."""
+        if isinstance(self.storage, DirectoryStorage):
+            directory = self.storage.summaries_directory
+        else:
+            assert self._cache is not None
+            directory = self._cache / f"{self.storage.prefix}+summaries"
+        return SummarisedDays(self.storage, self.index, filter(self.has_origin, self.candidates()), directory)
 
     def days(
         self, period: range, unarchived: Iterable[Record], *, archived: range | None = None, scratch: Path | None = None

@@ -32,7 +32,7 @@ def report_result(platform: PlatformSpec, report: ReportSpec, records: Sequence[
     labels = topic_labels(platform.units.values(), platform.topics.values(), report.topic)
     with tempfile.TemporaryDirectory(prefix="hw-report-") as scratch:
         pq.write_table(Columns(pa.schema([])).table(records), path := Path(scratch, "records"))
-        history = History(StoredDays(None, [path], ANY_TIME), [], labels, None)
+        history = History(StoredDays(None, [path], ANY_TIME), [], labels)
         try:
             starts = calendar.starts(report.per, span)
             now_ms = until_ms or starts[-1]

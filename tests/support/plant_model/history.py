@@ -175,6 +175,6 @@ def result_of(report, records, sources, from_s, until_s, *, shifts=(), **options
     starts = calendar.starts(report.per, range(epoch_ms(from_s), epoch_ms(until_s)))
     with tempfile.TemporaryDirectory() as scratch:
         pq.write_table(Columns(pa.schema([])).table(records), path := Path(scratch, "records"))
-        history = History(StoredDays(None, [path], ANY_TIME), [], TopicLabels(), None, sources=sources)
+        history = History(StoredDays(None, [path], ANY_TIME), [], TopicLabels(), sources=sources)
         steps = compute(report, calendar, starts, history, now_ms=epoch_ms(until_s), scratch=Path(scratch), **options)
         return finished(steps)

@@ -19,7 +19,7 @@ from headworks.model.history.reports import ReportSpec
 from headworks.signals.labels import TopicLabels
 from headworks.signals.moves import Move, former_keys
 from support.history import at, row, table_of
-from support.reports import DAY, HOUR, MemoryCache, measure, objects
+from support.reports import DAY, HOUR, measure, objects
 from support.spans import sampled, source
 from support.trends import segments, trend
 
@@ -30,7 +30,7 @@ class Plant:
     """`a` reports changes, and `b` is polled. Each has an outage."""
 
     def __init__(self, history):
-        self.history, self.cache = history, MemoryCache()
+        self.history = history
         self.sources = [
             source((at(1), at(2.5)), (at(3), at(6)), keys=["a"]),
             source((at(1), at(4)), (at(5), at(6)), keys=["b"], timing=sampled(6 * 3600), name="poll", marks_nulls=True),
@@ -52,7 +52,7 @@ class Plant:
         found = segments(history, signal, PERIOD, sources=self.sources)
         snapshot = history.snapshot()
         sources = snapshot.journal.sources(self.sources, history.topic)
-        stored = History(StoredDays(snapshot, [], ANY_TIME), [], TopicLabels(), self.cache, sources=sources)
+        stored = History(StoredDays(snapshot, [], ANY_TIME), [], TopicLabels(), sources=sources)
         report = ReportSpec("r", "r", history.topic, (measure("mean", follows_signal=True),))
         steps = compute(report, Calendar(UTC), [at(0), at(10)], stored, now_ms=at(20), scratch=history.path)
         cells = {cell["key"]: (cell["mean"], cell["coverage"]) for cell in objects(finished(steps).cells)}

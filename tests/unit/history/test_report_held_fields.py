@@ -5,7 +5,7 @@ from itertools import pairwise
 
 import pytest
 
-from support.reports import DAY, HOUR, MINUTE, MemoryCache, cells_of, local, measure, objects, of_rows, report_of
+from support.reports import DAY, HOUR, MINUTE, cells_of, local, measure, objects, of_rows, report_of
 from support.spans import sampled, source
 
 START = local("2026-01-05")
@@ -36,26 +36,26 @@ def true_total(rows, function, cell):
 
 
 def test_each_cell_is_right_in_any_range(history):
-    rows, cache = {key: changes(random.Random(key), key) for key in "ab"}, MemoryCache()
+    rows = {key: changes(random.Random(key), key) for key in "ab"}
     history.archive(*rows["a"], *rows["b"])
     report = report_of(*TRUTHS, per="2h")
-    result = cells_of(history, report, START, START + 10 * DAY, cache=cache)
+    result = cells_of(history, report, START, START + 10 * DAY)
     assert len(result) == 240
     for cell in result:
         assert (cell["coverage"], cell["notes"]) == (1, "")
         for spec, function in TRUTHS.items():
             assert cell[spec.name] == pytest.approx(true_total(rows[cell["key"]], function, cell))
     for first in range(24, 240, 48):
-        part = cells_of(history, report, result[first]["time"], result[first + 2]["until"], cache=cache)
+        part = cells_of(history, report, result[first]["time"], result[first + 2]["until"])
         assert part == result[first : first + 4]
 
 
 def test_a_late_reading_changes_the_cached_days_after_it(history):
-    cache, report, day = MemoryCache(), report_of(measure("mean", "volts * amps")), START + 5 * DAY
+    report, day = report_of(measure("mean", "volts * amps")), START + 5 * DAY
     history.archive({"key": "a", "time": START, "volts": 230.0}, {"key": "a", "time": day - HOUR, "amps": 2.0})
-    assert cells_of(history, report, day, day + DAY, cache=cache)[0]["mean"] == 460
+    assert cells_of(history, report, day, day + DAY)[0]["mean"] == 460
     history.archive({"key": "a", "time": START + DAY, "volts": 110.0})
-    assert cells_of(history, report, day, day + DAY, cache=cache)[0]["mean"] == 220
+    assert cells_of(history, report, day, day + DAY)[0]["mean"] == 220
 
 
 def day_of(readings, spec, tmp_path, **options):

@@ -16,7 +16,6 @@ from support.reports import (
     FOREVER,
     HOUR,
     MINUTE,
-    MemoryCache,
     cells_of,
     local,
     measure,
@@ -25,6 +24,7 @@ from support.reports import (
     report_of,
 )
 from support.sizes import slow_except
+from support.trends import summary_files
 
 ADDITIVE = ("increase", "integral", "time_in", "starts", "sum", "count")
 COUNTERS = [{}, {"resets": True}, {"max_rate": 1.0}, {"rollover": 20_000.0}, {"resets": True, "max_rate": 1.0}]
@@ -57,7 +57,7 @@ def test_cells_equal_the_reference(history, monkeypatch, seed):
     measures.append(measure("increase", "n", hold_s, **chance.choice(COUNTERS)))
     report = report_of(*measures, per=chance.choice(["shift", "day", "2h"]))
     gap_ms = first_ms + chance.randrange(20 * DAY)
-    options = {"gaps": [range(gap_ms, gap_ms + 9 * HOUR)], "cache": MemoryCache()}
+    options = {"gaps": [range(gap_ms, gap_ms + 9 * HOUR)]}
     files = [chance.sample(rows[third::3], len(rows[third::3])) for third in range(3)]
     rows = [row for file in files for row in file]
     for file in files:
@@ -70,7 +70,7 @@ def test_cells_equal_the_reference(history, monkeypatch, seed):
     assert_equal_to_reference(whole, rows, measures, options["gaps"])
     history.maintain()
     assert cells() == whole
-    assert cells() == whole and options["cache"]
+    assert cells() == whole and summary_files(history)
     for _ in range(3):
         start_ms = first_ms + chance.randrange(30 * DAY)
         part = cells(report, start_ms, start_ms + 1)

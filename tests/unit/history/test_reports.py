@@ -19,7 +19,6 @@ from support.reports import (
     HOUR,
     MINUTE,
     SHIFTS,
-    MemoryCache,
     cells_of,
     computed,
     local,
@@ -102,9 +101,9 @@ def test_run_hours_and_starts_per_shift(history):
 
 def test_a_backlog_and_a_correction_reach_a_cached_report(history):
     def used():
-        return columns(history, report, "2026-03-01", "2026-03-06", "increase", "notes", cache=cache)
+        return columns(history, report, "2026-03-01", "2026-03-06", "increase", "notes")
 
-    report, cache = report_of(measure("increase", hold_s=86_400)), MemoryCache()
+    report = report_of(measure("increase", hold_s=86_400))
     history.archive(*(reading(f"2026-03-0{day}", v=5000 + 10 * day) for day in (1, 2, 5, 6)))
     assert used() == [(10, ""), *[(10, "estimated")] * 3, (10, "")]
     history.archive(reading("2026-03-04", v=5045), reading("2026-03-03", v=5030))

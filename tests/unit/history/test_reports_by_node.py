@@ -5,7 +5,7 @@ import pytest
 from headworks.connector_api.lists.device_lists import pack
 from headworks.signals.labels import TopicLabels
 from headworks.signals.mixed_keys import mixed_periods
-from support.reports import DAY, HOUR, MemoryCache, cells_of, local, measure, objects, of_rows, report_of
+from support.reports import DAY, HOUR, cells_of, local, measure, objects, of_rows, report_of
 from support.spans import sampled, source
 
 START = local("2026-03-02")
@@ -42,7 +42,7 @@ def test_a_field_named_node_keeps_its_meaning(history):
 
 
 def test_a_backlog_restores_the_total_and_the_coverage(history):
-    options = {"labels": PER_NODE, "cache": MemoryCache(), "listed": pack([{"name": "meter"}])}
+    options = {"labels": PER_NODE, "listed": pack([{"name": "meter"}])}
     history.archive(*meter("north", 0, 1), *meter("south", 0, 10, range(13)))
     assert totals(history, ("node",), "coverage", **options) == [("north", 24, 1), ("south", 120, 0.5)]
     assert totals(history, (), "coverage", **options) == [(144, 0.75)]

@@ -29,7 +29,7 @@ from headworks.stage.transforms.fields import Interpreter
 from headworks.streams.client.topic_lookup import id_of
 from headworks.streams.log.record_batch import Record
 from support.history import START_MS, at, row, rows_of, table_of
-from support.reports import DAY, HOUR, MINUTE, MemoryCache, measure, objects, report_of
+from support.reports import DAY, HOUR, MINUTE, measure, objects, report_of
 from support.spans import sampled, source
 
 QUARTER = 15 * MINUTE
@@ -39,10 +39,10 @@ def reading(hour, key="a", **fields):
     return {"key": key, "time": START_MS + round(hour * HOUR), **fields}
 
 
-def result_of(history, spec, days=(0, 1), *sources, cache=None, **settings):
+def result_of(history, spec, days=(0, 1), *sources, **settings):
     snapshot, calendar, report = history.snapshot(), Calendar(UTC), report_of(spec, **settings)
     expiry = Expiry(snapshot.complete_from_ms(), snapshot.last_states())
-    stored = History(StoredDays(snapshot, [], ANY_TIME), [], TopicLabels(), cache, sources=sources, expiry=expiry)
+    stored = History(StoredDays(snapshot, [], ANY_TIME), [], TopicLabels(), sources=sources, expiry=expiry)
     starts = calendar.starts(report.per, range(*map(at, days)))
     return finished(compute(report, calendar, starts, stored, now_ms=at(20), scratch=history.path.parent))
 
@@ -119,11 +119,11 @@ def test_the_last_of_simultaneous_readings_is_held(history):
 @pytest.mark.parametrize("spec", [measure("integral"), measure("integral", follows_signal=True)])
 def test_downtime_is_not_measured(history, spec):
     history.archive(reading(0, v=36), reading(12 + 23 / 60, v=36))
-    subscription, cache = source((at(0), at(0.5)), (at(0.5) + 23 * MINUTE, at(2))), MemoryCache()
-    assert cells(history, spec, (0, 1), cache=cache)[0][:2] == (864, 1)
-    outage = cells(history, spec, (0.5, 0.5 + 1 / 48), subscription, per="10m", cache=cache)
+    subscription = source((at(0), at(0.5)), (at(0.5) + 23 * MINUTE, at(2)))
+    assert cells(history, spec, (0, 1))[0][:2] == (864, 1)
+    outage = cells(history, spec, (0.5, 0.5 + 1 / 48), subscription, per="10m")
     assert outage == [(None, 0, ""), (None, 0, ""), (4.2, 0.7, "")]
-    assert cells(history, spec, (0, 1), subscription, cache=cache) == [(850.2, 0.984, "")]
+    assert cells(history, spec, (0, 1), subscription) == [(850.2, 0.984, "")]
 
 
 def test_events_are_missing_only_during_an_outage(history):

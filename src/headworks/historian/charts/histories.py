@@ -182,8 +182,7 @@ class Opening:
         return snapshot
 
     def _open_days(self, snapshot: ArchiveSnapshot) -> Steps[None]:
-        files = filter(snapshot.has_origin, snapshot.candidates())
-        days = ArchivedDays(snapshot.storage, snapshot.index, files, self._rules, self._cache)
+        days = ArchivedDays(snapshot.summarised_days(), self._rules, self._cache)
         self._snapshot, self._days, period = snapshot, days, self._period
         for span in () if self._is_known else map(day_span, sorted(days.files)):
             if part := range(max(span.start, period.start), min(span.stop, period.stop)):

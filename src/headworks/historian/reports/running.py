@@ -150,7 +150,7 @@ class _Attempt:
         labels = topic_labels(platform.units.values(), platform.topics.values(), report.topic)
         version = code_versions(), duckdb.__version__
         sources = self._journal.sources(collecting_sources(self._client, report.topic), report.topic)
-        history = History(days, self._gaps, labels, self._cache, version, sources, self._expiry)
+        history = History(days, self._gaps, labels, version, sources, self._expiry)
         result = yield from compute(
             report,
             self._calendar,

@@ -78,6 +78,7 @@ class DirectoryStorage:
         self._index = directory / f"{ARCHIVE_INDEX}{prefix}"
         self._expiry = directory / f".{prefix}.expired"
         self.states_path = directory / f".{prefix}.states"
+        self.summaries_directory = directory / f"{ARCHIVE_INDEX}{prefix}+summaries"
 
     def reading(self) -> AbstractContextManager[object]:
         return locked(self.directory, shared=True)

@@ -7,7 +7,8 @@ periods.py    the boundaries of shifts, days and months, and the grid of one req
 views.py      the finer grids of costs and peaks
 readings.py   the values of the measures for one day, sorted by key and time
 held_fields.py  completes the readings that have only some of the fields of a measure
-summaries.py  reduces them to runs of readings, and caches these
+measure_runs.py  reduces them to runs, as trends do (`series/runs.py`)
+summaries.py  finds the runs of a day, in the cache of trends if possible
 series.py     books the runs of one key, and the time between them, to the cells; `dated_series.py` by list row
 lifetimes.py  how long a reading counts for a measure
 counters.py   turns the runs of a counter into increases, which `counter_series.py` books

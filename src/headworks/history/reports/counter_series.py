@@ -11,9 +11,9 @@ from headworks.history.files.file_names import DAY_MS
 from headworks.history.reports.cells import Totals
 from headworks.history.reports.counters import EXCURSION_MS_MAX, Counter, Rise, Step
 from headworks.history.reports.lifetimes import COARSE_INTERVALS, is_coarse, lifetime_of
+from headworks.history.reports.measure_runs import Run, is_good
 from headworks.history.reports.periods import Grid
 from headworks.history.reports.series import Membership, Series, Stretch
-from headworks.history.reports.summaries import Run, is_good
 from headworks.model.history.reports import MeasureSpec
 from headworks.model.signals.counters import ELAPSED_S_MIN, Pace, Reading
 from headworks.signals.timelines import MEMORY_MS, NEVER_MS, Timeline

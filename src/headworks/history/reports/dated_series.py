@@ -7,8 +7,8 @@ depend on the range, so a counter's step across a change is divided like one acr
 from collections.abc import Sequence
 from itertools import pairwise
 
+from headworks.history.reports.measure_runs import Run
 from headworks.history.reports.series import Series
-from headworks.history.reports.summaries import Run
 
 
 class DatedSeries:

@@ -10,8 +10,9 @@ from headworks.history.files.series_keys import record_key
 from headworks.history.reports.cells import Totals
 from headworks.history.reports.counter_series import CounterSeries
 from headworks.history.reports.dated_series import DatedSeries
+from headworks.history.reports.measure_runs import Run, Summary
 from headworks.history.reports.series import IntervalSeries, Membership, Series
-from headworks.history.reports.summaries import Run, Summaries, Summary
+from headworks.history.reports.summaries import Summaries
 from headworks.history.reports.views import View
 from headworks.model.history.reports import MeasureSpec, ReportSpec
 from headworks.model.signals.devices import Labels

@@ -10,7 +10,6 @@ import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
 
@@ -37,6 +36,8 @@ from headworks.history.files.invalid_rows import (
 from headworks.history.files.row_groups import ANY_KEY, row_groups, within
 from headworks.history.files.series_keys import origins, series_keys
 from headworks.history.files.storage import StoredFile
+from headworks.history.series.points import day_span
+from headworks.history.series.summaries import Subject
 from headworks.history.snapshot import ArchiveSnapshot
 from headworks.model.cluster.origin import NODE_LABEL
 from headworks.model.history.reports import MeasureSpec
@@ -72,11 +73,13 @@ class StoredDays:
 
     def __init__(self, snapshot: ArchiveSnapshot | None, recent: Sequence[Path], period: range) -> None:
         self._snapshot = snapshot
+        self._summarised = snapshot.summarised_days() if snapshot else None
         self._archived = dict[int, list[StoredFile]]()
         self._recent = defaultdict[int, list[Path]](list)
         self.fields = set[str]()  # in lower case
-        if snapshot:
-            self._archived = {day.number: list(chain(*day.files)) for day in snapshot.days(period, ())}
+        if snapshot and self._summarised:
+            wanted = range(period.start // DAY_MS, -(-period.stop // DAY_MS))
+            self._archived = {day: files for day, files in self._summarised.files.items() if day in wanted}
             by_schema = {snapshot.index.summary(file).schema: file for file in snapshot.candidates()}
             self.fields.update(
                 name.lower() for file in by_schema.values() for name in snapshot.index.schema(file).names
@@ -98,11 +101,19 @@ class StoredDays:
         first_ms: int | None = min(oldest, default=None)
         return first_ms if first_ms is not None and first_ms in span else None
 
-    def fingerprint(self, day: int) -> list[tuple[str, int, int]] | None:
-        """Equal fingerprints mean equal rows. A day with unarchived records has none."""
-        if day in self._recent:
+    def summary[T](self, subject: Subject, day: int, value_type: type[T]) -> T | None:
+        """A day with unarchived records has none. Each summary is a file of its own, because it can be large."""
+        if self._summarised is None or day in self._recent:
             return None
-        return [(file.location, file.size_bytes, file.modified_ns) for file in self._archived[day]]
+        value = self._summarised.summary((day, *subject), day, value_type)
+        self._summarised.save()
+        return value
+
+    def store(self, subject: Subject, day: int, value: object) -> None:
+        """Keep a value for `summary`, if there is room."""
+        if self._summarised is not None and day not in self._recent:
+            self._summarised.store((day, *subject), day, value)
+            self._summarised.save()
 
     def sources(self, day: int) -> Iterator[Source]:
         """Each yields only the rows of the day."""
@@ -127,11 +138,6 @@ class StoredDays:
 def table_source(rows: pa.Table) -> Source:
     """Rows in memory."""
     return Source(rows.schema, lambda columns, _: [rows.select(columns)])
-
-
-def day_span(day: int) -> range:
-    """The milliseconds of a UTC day."""
-    return range(day * DAY_MS, (day + 1) * DAY_MS)
 
 
 def _read_archived(

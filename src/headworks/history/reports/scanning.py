@@ -11,8 +11,9 @@ from functools import reduce
 from headworks.history.files.file_names import DAY_MS
 from headworks.history.reports.counters import LOOKBACK_MS
 from headworks.history.reports.ledger import Ledger
-from headworks.history.reports.readings import day_span
-from headworks.history.reports.summaries import Run, Summaries, is_good
+from headworks.history.reports.measure_runs import Run, is_good
+from headworks.history.reports.summaries import Summaries
+from headworks.history.series.points import day_span
 from headworks.model.history.reports import ReportSpec
 from headworks.signals.timelines import MEMORY_MS
 

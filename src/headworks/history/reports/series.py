@@ -23,8 +23,8 @@ from headworks.history.reports.lifetimes import (
     spread_interval_ms,
     summed_interval_ms,
 )
+from headworks.history.reports.measure_runs import Run, is_good
 from headworks.history.reports.periods import Grid
-from headworks.history.reports.summaries import Run, is_good
 from headworks.model.history.reports import MeasureSpec
 from headworks.model.signals.validity import UNKNOWN
 from headworks.signals.timelines import MEMORY_MS, NEVER_MS, Timeline

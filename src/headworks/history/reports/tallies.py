@@ -16,7 +16,7 @@ from headworks.history.reports.ledger import Ledger
 from headworks.history.reports.periods import Calendar, Grid
 from headworks.history.reports.readings import KeyFilter, Readings, StoredDays
 from headworks.history.reports.scanning import Scan
-from headworks.history.reports.summaries import Cache, Summaries
+from headworks.history.reports.summaries import Summaries
 from headworks.history.reports.views import view_of
 from headworks.model.cluster.origin import NODE_LABEL
 from headworks.model.history.reports import BAND, KEY, SHIFT, ReportSpec
@@ -35,12 +35,11 @@ class Expiry(NamedTuple):
 
 
 class History(NamedTuple):
-    """The input of a report. `version` identifies the installed code, for the `cache`."""
+    """The input of a report. `version` identifies the installed code, for the cached summaries."""
 
     days: StoredDays
     gaps: Sequence[range]
     labels: TopicLabels
-    cache: Cache | None
     version: object = ""
     sources: Sequence[CollectingSource] = ()
     expiry: Expiry = Expiry()
@@ -79,7 +78,6 @@ def tally(
             readings,
             KeyFilter(grouping.selects, prefixes) if prefixes else KeyFilter(),
             timelines=timelines,
-            cache=history.cache,
             identity=(history.version, zone, [replace(item, prices=()) for item in report.measures], selection),
             expired=history.expiry.states or (),
         )

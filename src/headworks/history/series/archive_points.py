@@ -121,9 +121,9 @@ class _Columns:
             columns = series, times, has_field, uncertain
             series, times, has_field, uncertain = (item.filter(is_kept) for item in columns)
             numbers = numbers.filter(is_kept).fill_null(nan)
-        times_ms, values = _array("q", times), _array("d", numbers)
+        times_ms, values = array_of("q", times), array_of("d", numbers)
         flags = _flags(uncertain)
-        for key, start, end in _stretches(series):
+        for key, start, end in stretches(series):
             own, content = values[start:end], Content.BOOLEAN if column.type == pa.bool_() else Content.NUMBER
             if all(map(isnan, own)):
                 content = Content.INVALID if pc.any(has_field[start:end]).as_py() else Content.NOTHING
@@ -132,9 +132,9 @@ class _Columns:
     def _objects(self, name: str, values: list[Any]) -> Iterator[tuple[str, Points]]:
         masks = self._is_bad, self._is_void, has_invalid(self._rows, {name.lower()})
         judged = list(map(_judged, values, *(mask.to_pylist() for mask in masks)))
-        times_ms = _array("q", self._times)
+        times_ms = array_of("q", self._times)
         flags = _flags(is_uncertain(self._rows, {name.lower()}))
-        for key, start, end in _stretches(self._series):
+        for key, start, end in stretches(self._series):
             if rows := [row for row in range(start, end) if judged[row] is not None]:
                 own = points_of(map(times_ms.__getitem__, rows), list(map(judged.__getitem__, rows)))
                 yield key, own._replace(uncertain=flags and bytes(map(flags.__getitem__, rows)))
@@ -142,7 +142,7 @@ class _Columns:
 
 def _flags(mask: pa.Array | pa.ChunkedArray) -> bytes:
     """As in `Points.uncertain`."""
-    return _array("B", mask.fill_null(False).cast(pa.uint8())).tobytes() if pc.any(mask).as_py() else b""
+    return array_of("B", mask.fill_null(False).cast(pa.uint8())).tobytes() if pc.any(mask).as_py() else b""
 
 
 def _judged(value: Any, is_bad: bool, is_void: bool, is_invalid: bool) -> Any:
@@ -153,17 +153,18 @@ def _judged(value: Any, is_bad: bool, is_void: bool, is_invalid: bool) -> Any:
     return FOREIGN if is_bad else None
 
 
-def _stretches(series: pa.ChunkedArray) -> Iterator[tuple[str, int, int]]:
+def stretches(series: pa.Array | pa.ChunkedArray) -> Iterator[tuple[str, int, int]]:
     """Each series with its first row and the row after its last."""
     if len(series) and series[0] == series[-1]:
         yield series[0].as_py(), 0, len(series)
     elif len(series):
-        runs = pc.run_end_encode(series.combine_chunks())
+        runs = pc.run_end_encode(series.combine_chunks() if isinstance(series, pa.ChunkedArray) else series)
         for name, bounds in zip(runs.values.to_pylist(), pairwise([0, *runs.run_ends.to_pylist()]), strict=True):
             yield name, *bounds
 
 
-def _array(code: str, column: pa.Array | pa.ChunkedArray) -> array[Any]:
+def array_of(code: str, column: pa.Array | pa.ChunkedArray) -> array[Any]:
+    """Copy a column without nulls into an array with this type code."""
     result = array(code)
     for chunk in filter(len, column.chunks if isinstance(column, pa.ChunkedArray) else [column]):
         result.frombytes(chunk.buffers()[1].slice(chunk.offset * result.itemsize, len(chunk) * result.itemsize))

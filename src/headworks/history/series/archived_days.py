@@ -3,19 +3,15 @@
 Methods raise FileNotFoundError if a file has been merged or replaced meanwhile. Generators yield after each file.
 """
 
-import hashlib
-from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
-from headworks.errors import Corrupt
-from headworks.history.files.day_files import day_numbers
 from headworks.history.files.external_sort import regrouped
-from headworks.history.files.file_index import FileIndex, may_have_keys
+from headworks.history.files.file_index import may_have_keys
 from headworks.history.files.file_names import DAY_MS
 from headworks.history.files.row_groups import ANY_TIME, row_groups, within
-from headworks.history.files.storage import DirectoryStorage, Storage, StoredFile
+from headworks.history.files.storage import StoredFile
 from headworks.history.series.archive_points import needed_columns, signals_in, table_points, with_keys
 from headworks.history.series.points import (
     NO_POINTS,
@@ -29,32 +25,27 @@ from headworks.history.series.points import (
     joined,
 )
 from headworks.history.series.runs import Runs, runs_of
-from headworks.history.series.summaries import RUNS_MAX, Entry, Subject, SummaryFiles, block_of
+from headworks.history.series.summarised_days import SummarisedDays
 
 CONVERTED_BYTES = 8 << 20  # at once
 CACHED_ROWS_MAX = 2_000_000  # of a file that is read whole, although only a part of its time is needed
 LISTED_SIGNALS_MAX = 5000  # of a day, in its summary
+RUNS_MAX = 1000  # of a signal on one day, in its summary
+
+
+class _DayRuns(msgspec.Struct, array_like=True, gc=False):
+    """`marks_nulls` is None if the runs do not depend on it."""
+
+    runs: Runs
+    marks_nulls: bool | None
 
 
 class ArchivedDays:
-    """`files` are all that belong to the history. Call `save` to keep the summaries that had to be computed."""
+    """Call `days.save` to keep the summaries that had to be computed."""
 
-    def __init__(
-        self, storage: Storage, index: FileIndex, files: Iterable[StoredFile], rules: Rules, cache: PointsCache
-    ) -> None:
-        self._storage, self._index, self._rules, self._cache = storage, index, rules, cache
-        self.files = defaultdict[int, list[StoredFile]](list)  # by day
-        archive_bytes = Counter[int]()
-        for file in files:
-            for day in self._days_of(file):
-                self.files[day].append(file)
-                archive_bytes[block_of(day)] += file.size_bytes
-        self.summaries: SummaryFiles | None = None
-        if isinstance(storage, DirectoryStorage):
-            self.summaries = SummaryFiles(storage.directory, storage.prefix, archive_bytes)
-        self._fingerprints = dict[int, bytes]()
-        self._block = 0  # of the following entries
-        self._entries, self._unsaved = dict[Subject, dict[int, Entry]](), set[Subject]()
+    def __init__(self, days: SummarisedDays, rules: Rules, cache: PointsCache) -> None:
+        self.days, self.files = days, days.files
+        self._storage, self._index, self._rules, self._cache = days.storage, days.index, rules, cache
 
     def points(self, signals: Sequence[Signal], period: range) -> Steps[dict[Signal, Points]]:
         """The readings of a period within one day."""
@@ -72,7 +63,7 @@ class ArchivedDays:
         """The runs of a day, from its summaries if possible."""
         found, missing = dict[Signal, Runs](), list[Signal]()
         for signal in signals:
-            entry = self._entry(Subject(signal, width_ms, self._rules.per_node), day)
+            entry = self.days.summary((signal, width_ms, self._rules.per_node), day, _DayRuns)
             if entry and entry.marks_nulls in (None, signal.key in self._rules.null_marking_keys):
                 found[signal] = entry.runs
             else:
@@ -88,69 +79,23 @@ class ArchivedDays:
         marks_nulls = signal.key in self._rules.null_marking_keys
         is_independent = not marks_nulls and not any(run.is_invalid for run in runs.items)
         if len(runs.items) <= RUNS_MAX:
-            entry = Entry(self.fingerprint(day), runs, None if is_independent else marks_nulls)
-            self._store(Subject(signal, width_ms, self._rules.per_node), day, entry)
+            entry = _DayRuns(runs, None if is_independent else marks_nulls)
+            self.days.store((signal, width_ms, self._rules.per_node), day, entry)
         return runs
 
     def signals(self, field: str, prefix: str, period: range) -> Steps[set[Signal]]:
         """Those with a value in the files of a period within one day, and with this prefix of their key."""
         day, found = period.start // DAY_MS, set[Signal]()
-        subject = Subject(Signal(prefix, field), 0, self._rules.per_node)
-        if entry := self._entry(subject, day):
-            return set(entry.signals)
+        subject = "signals", field, prefix, self._rules.per_node
+        if (listed := self.days.summary(subject, day, set[Signal])) is not None:
+            return listed
         for file in self.files.get(day, ()):
             if self._index.summary(file).overlaps(period):
                 found.update(self._file_signals(file, field, prefix))
                 yield
         if period == day_span(day) and len(found) <= LISTED_SIGNALS_MAX:
-            self._store(subject, day, Entry(self.fingerprint(day), signals=sorted(found)))
+            self.days.store(subject, day, found)
         return found
-
-    def fingerprint(self, day: int) -> bytes:
-        """Equal fingerprints mean equal rows."""
-        if day not in self._fingerprints:
-            identities = [(file.name.text, file.size_bytes, file.modified_ns) for file in self.files.get(day, ())]
-            self._fingerprints[day] = hashlib.sha256(msgspec.msgpack.encode(identities)).digest()[:12]
-        return self._fingerprints[day]
-
-    def save(self) -> None:
-        """Write the summaries that have changed, without their outdated days."""
-        if self.summaries is not None and self._unsaved:
-            self.summaries.prune()
-            for subject in self._unsaved:
-                days = self._entries[subject].items()
-                current = {day: entry for day, entry in days if entry.fingerprint == self.fingerprint(day)}
-                self.summaries.write(subject, self._block, current)
-        self._entries.clear()
-        self._unsaved.clear()
-
-    def _entry(self, subject: Subject, day: int) -> Entry | None:
-        entry = self._block_entries(subject, day).get(day)
-        return entry if entry and entry.fingerprint == self.fingerprint(day) else None
-
-    def _store(self, subject: Subject, day: int, entry: Entry) -> None:
-        if day in self.files:
-            self._block_entries(subject, day)[day] = entry
-            self._unsaved.add(subject)
-
-    def _block_entries(self, subject: Subject, day: int) -> dict[int, Entry]:
-        if block_of(day) != self._block:
-            self.save()
-            self._block = block_of(day)
-        if (entries := self._entries.get(subject)) is None:
-            entries = self._entries[subject] = self.summaries.read(subject, self._block) if self.summaries else {}
-        return entries
-
-    def _days_of(self, file: StoredFile) -> Iterable[int]:
-        """A late record or a wrong clock can stretch an original file over years."""
-        summary = self._index.summary(file)
-        if not summary.is_stage_output:
-            raise Corrupt(f"cannot read {file.name.text}: it was not written by a stage", hint="move the file away")
-        first, last = summary.oldest_ms // DAY_MS, summary.newest_ms // DAY_MS
-        if not summary.rows or last - first <= 1:
-            return range(first, last + 1) if summary.rows else ()
-        groups = row_groups(self._storage, file, ["time"])
-        return {day for _, rows in groups for day in day_numbers(rows).unique().to_pylist()}
 
     def _file_points(self, file: StoredFile, signals: Sequence[Signal], period: range) -> Mapping[Signal, Points]:
         """At least the readings of the period."""

@@ -50,7 +50,7 @@ class SeriesReader:
         """Keep the new summaries, and delete the temporary file."""
         self._recent.close()
         if self._archive is not None:
-            self._archive.save()
+            self._archive.days.save()
 
     def validity_of(self, signal: Signal) -> SignalValidity:
         """The validity of a signal within the period."""

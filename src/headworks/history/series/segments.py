@@ -95,14 +95,10 @@ class SignalValidity:
         """Reduce readings to runs that are plain."""
         if not (times_ms := points.times_ms):
             return Runs()
-        cuts = list[int]()
-        for index in range(bisect_right(self._reaches_ms, times_ms[0]), len(self._dividers)):
-            start_ms, end_ms = self._dividers[index]
-            if start_ms > times_ms[-1]:
-                break
-            cuts += range(bisect_left(times_ms, start_ms), bisect_left(times_ms, end_ms) + 1)
+        first = bisect_right(self._reaches_ms, times_ms[0])
+        periods = self._dividers[first : bisect_right(self._dividers, (times_ms[-1], NEVER_MS))]
         timings = self.timeline.timings_within(range(times_ms[0], times_ms[-1] + 1))
-        return runs_of(points, width_ms, cuts, min(Lifetime.of(timing).hold_ms for timing in timings))
+        return runs_of(points, width_ms, periods, min(Lifetime.of(timing).hold_ms for timing in timings))
 
     def valid_parts(self, run: SignalRun, next_ms: int) -> list[tuple[int, int]]:
         """The times of the period, up to now, in which the last reading of a run is valid if it is good."""

@@ -1,63 +1,52 @@
-"""The runs of each signal and day, in a hidden directory of the archive, so that a long trend reads no rows.
+"""The cache of trends and reports: the runs of each day, in a hidden directory of the archive.
 
 An entry has the fingerprint of its day's files, and applies only while these are unchanged. Nothing invalidates it:
 after a merge, a load or a correction, it is a miss, and so is a damaged file. I/O errors never fail a reader.
 
-    .headworks-index.STAGE+summaries/BLOCK/DIGEST    one signal and width, for the `BLOCK_DAYS` from the day `BLOCK`
+    .headworks-index.STAGE+summaries/BLOCK/DIGEST    one subject, for the `BLOCK_DAYS` from the day `BLOCK`
     .headworks-index.STAGE+summaries/current         the digest of the files that `upkeep.py` has dealt with
+
+The summaries of a bucket are in the query cache of the home. Read next: `summarised_days.py`.
 """
 
 import hashlib
 import os
 import shutil
 import zlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
 
 import msgspec
 
 from headworks import __version__
 from headworks.foundation import files
 from headworks.foundation.disk_space import disk_space
-from headworks.history.files.auxiliary_files import ARCHIVE_INDEX
 from headworks.history.files.file_names import day_of
 from headworks.history.files.storage import StoredFile
-from headworks.history.series.points import Signal
-from headworks.history.series.runs import Runs
 from headworks.native.accounts import effective_uid, owner_uid
 
 FINE_MS, COARSE_MS = 1_800_000, 21_600_000  # the widths, which divide all wider intervals of a chart
 BLOCK_DAYS = 32
-RUNS_MAX = 1000  # of a signal on one day
 BYTES_MIN, ARCHIVE_SHARE = 16 << 20, 0.25  # a block may have the larger of these sizes
 ALLOCATION_BYTES = 4096
 DAYS_MIN = 8  # an archive with fewer merged days is not summarised in advance
 
 
-class Subject(NamedTuple):
-    """The scope of a summary file. A width of 0 marks a list of the signals whose key has this prefix."""
-
-    signal: Signal
-    width_ms: int
-    per_node: bool
+type Subject = tuple[Hashable, ...]  # everything besides a day's rows that determines its summary; must be encodable
 
 
 class Entry(msgspec.Struct, array_like=True, gc=False):
-    """One day. `marks_nulls` is None if the runs do not depend on it."""
+    """One day. Its reader knows the type of the value."""
 
     fingerprint: bytes
-    runs: Runs = msgspec.field(default_factory=Runs)
-    marks_nulls: bool | None = None
-    signals: list[Signal] = []
+    value: msgspec.Raw = msgspec.Raw(msgspec.msgpack.encode(None))
 
 
 class _Stored(msgspec.Struct, array_like=True):
     """Another release may judge readings differently."""
 
     version: str
-    subject: Subject
     days: dict[int, Entry]
 
 
@@ -72,25 +61,25 @@ def block_of(day: int) -> int:
 class SummaryFiles:
     """`archive_bytes` has the size of the archive's files in each block."""
 
-    def __init__(self, archive: Path, prefix: str, archive_bytes: Mapping[int, int]) -> None:
-        self._archive, self._archive_bytes = archive, archive_bytes
-        self._directory = archive / f"{ARCHIVE_INDEX}{prefix}+summaries"
+    def __init__(self, directory: Path, archive_bytes: Mapping[int, int]) -> None:
+        self._directory, self._archive_bytes = directory, archive_bytes
         self._used_bytes = dict[int, int]()  # by block
 
     def read(self, subject: Subject, block: int) -> dict[int, Entry]:
         """The entries by day."""
-        stored = _stored_in(self._path(subject, block))
-        return stored.days if stored and stored.subject == subject else {}
+        return _entries_in(self._path(subject, block))
 
     def write(self, subject: Subject, block: int, days: dict[int, Entry]) -> None:
         """Replace the entries, unless the disk is filling. A full block first loses its older half."""
-        data = zlib.compress(msgspec.msgpack.encode(_Stored(__version__, subject, days)), 1)
+        self._write(self._path(subject, block), block, days)
+
+    def _write(self, location: str, block: int, days: dict[int, Entry]) -> None:
+        data, path = zlib.compress(msgspec.msgpack.encode(_Stored(__version__, days)), 1), Path(location)
         with suppress(OSError):
             if not self._may_write(len(data)):
                 return
-            path = Path(self._path(subject, block))
-            self._directory.mkdir(0o700, exist_ok=True)
-            path.parent.mkdir(0o700, exist_ok=True)
+            for directory in (self._directory.parent, self._directory, path.parent):
+                directory.mkdir(0o700, exist_ok=True)
             if self.fullness(block) >= 1:
                 self._evict(block)
             replaced_bytes = _allocated(path.stat().st_size) if path.exists() else 0
@@ -115,14 +104,13 @@ class SummaryFiles:
         found = self._files(block)
         self._used_bytes[block] = sum(size_bytes for _, size_bytes, _ in found)
         for _, size_bytes, path in found:
-            stored = _stored_in(path)
-            days = stored.days if stored else {}
+            days = _entries_in(path)
             current = {day: entry for day, entry in days.items() if entry.fingerprint == fingerprint_of(day)}
             if not current or len(current) < len(days):
                 files.remove(path)
                 self._used_bytes[block] -= size_bytes
-                if stored and current:
-                    self.write(stored.subject, block, current)
+                if current:
+                    self._write(path, block, current)
 
     def is_due(self, listed: Sequence[StoredFile], now_ms: int) -> bool:
         """Whether `upkeep.py` has work. Without room, all summaries are deleted instead."""
@@ -139,8 +127,9 @@ class SummaryFiles:
         files.replace(self._directory / "current", _digest(listed, now_ms).encode(), durable=False)
 
     def _may_write(self, size_bytes: int) -> bool:
-        is_ours = owner_uid(self._archive.stat()) == effective_uid()  # or the platform could not delete them
-        return is_ours and disk_space(self._archive).has_room_for_cache(size_bytes)
+        parent = next(path for path in self._directory.parents if path.exists())
+        is_ours = owner_uid(parent.stat()) == effective_uid()  # or the platform could not delete them
+        return is_ours and disk_space(parent).has_room_for_cache(size_bytes)
 
     def _bytes_max(self, block: int) -> float:
         return max(BYTES_MIN, ARCHIVE_SHARE * self._archive_bytes.get(block, 0))
@@ -161,17 +150,17 @@ class SummaryFiles:
         return found
 
     def _path(self, subject: Subject, block: int) -> str:
-        return f"{self._directory}/{block}/{hashlib.sha256(msgspec.msgpack.encode(subject)).hexdigest()[:24]}"
+        return f"{self._directory}/{block}/{hashlib.sha256(msgspec.msgpack.encode(subject)).hexdigest()[:32]}"
 
 
-def _stored_in(path: str) -> _Stored | None:
+def _entries_in(path: str) -> dict[int, Entry]:
     """The compression has a checksum."""
     try:
         with open(path, "rb", buffering=0) as file:
             stored = _decode(zlib.decompress(file.readall()))
     except OSError, ValueError, zlib.error, msgspec.DecodeError:
-        return None
-    return stored if stored.version == __version__ else None
+        return {}
+    return stored.days if stored.version == __version__ else {}
 
 
 def _digest(listed: Sequence[StoredFile], now_ms: int) -> str:

@@ -22,7 +22,8 @@ from headworks.history.files.storage import DirectoryStorage, StoredFile
 from headworks.history.series.archive_points import is_numeric, signals_in
 from headworks.history.series.archived_days import ArchivedDays
 from headworks.history.series.points import PointsCache, Rules, Signal, day_span
-from headworks.history.series.summaries import COARSE_MS, FINE_MS, Entry, Subject, SummaryFiles, block_of
+from headworks.history.series.summaries import COARSE_MS, FINE_MS, Entry, SummaryFiles, block_of
+from headworks.history.series.summarised_days import SummarisedDays
 from headworks.native.programs import lower_priority
 
 ROUND_S = 60.0  # after which merges and retention get their turn
@@ -30,7 +31,7 @@ SIGNALS_MAX, FIELDS_MAX = 2000, 200  # of a day. The signals with the most rows 
 FULLNESS_MAX = 0.5  # the rest of a block is for the signals that are viewed
 DENSE_READINGS = 10_000  # a day. Fewer are quick to read for a month, and would not be much larger than their summary
 BATCH_ROWS, BATCH_SIGNALS = 500_000, 200  # they limit the memory, which counts towards the stage's
-_VISITED = Subject(Signal("", ""), -1, per_node=False)  # has an entry for each day that needs nothing more
+_VISITED = ("visited",)  # has an entry for each day that needs nothing more
 
 
 class Upkeep:
@@ -38,14 +39,13 @@ class Upkeep:
 
     def __init__(self, storage: DirectoryStorage, files: Sequence[StoredFile], today: int) -> None:
         self._storage, self._index, self._today = storage, FileIndex(storage), today
-        self._shared, self._per_node = (
-            ArchivedDays(storage, self._index, files, Rules(per_node), PointsCache(0)) for per_node in (False, True)
-        )
+        self._days = SummarisedDays(storage, self._index, files, storage.summaries_directory)
+        self._shared = ArchivedDays(self._days, Rules(per_node=False), PointsCache(0))
+        self._per_node = ArchivedDays(self._days, Rules(per_node=True), PointsCache(0))
 
     def run(self) -> Iterator[None]:
         """Yields after each day. The newest come first."""
-        days, summaries = self._shared, self._shared.summaries
-        assert summaries is not None
+        days, summaries = self._days, self._days.summaries
         summaries.prune()
         for block in sorted(set(map(block_of, days.files)), reverse=True):
             visited = summaries.read(_VISITED, block)
@@ -65,11 +65,10 @@ class Upkeep:
         rows_of_keys, signals = self._survey(day)
         shared = {signal._replace(node="") for signal in signals}
         for days, own in ((self._shared, shared), (self._per_node, {signal for signal in signals if signal.node})):
-            assert days.summaries is not None
             fitting = (signal for signal in own if rows_of_keys[signal.key] <= BATCH_ROWS)
             chosen = sorted(fitting, key=lambda signal: (-rows_of_keys[signal.key], signal))[:SIGNALS_MAX]
             for batch in _batches(sorted(chosen), rows_of_keys):
-                if days.summaries.fullness(block_of(day)) < FULLNESS_MAX:
+                if self._days.summaries.fullness(block_of(day)) < FULLNESS_MAX:
                     list(_summarised(days, batch, day))
 
     def _survey(self, day: int) -> tuple[Counter[str], set[Signal]]:
@@ -90,7 +89,7 @@ def _summarised(days: ArchivedDays, signals: Sequence[Signal], day: int) -> Iter
     for signal, points in (yield from days.points(signals, day_span(day))).items():
         for width_ms in (COARSE_MS, FINE_MS) if len(points.values) >= DENSE_READINGS else (COARSE_MS,):
             days.summarise(signal, day, points, width_ms)
-    days.save()
+    days.days.save()
 
 
 def _batches(signals: Sequence[Signal], rows_of_keys: Counter[str]) -> Iterator[list[Signal]]:
@@ -115,7 +114,7 @@ def keep_up(storage: DirectoryStorage, files: Sequence[StoredFile], round_s: flo
         return
     except Error:
         pass  # the stage's maintenance reports it
-    SummaryFiles(storage.directory, storage.prefix, {}).mark_current(files, now_ms)
+    SummaryFiles(storage.summaries_directory, {}).mark_current(files, now_ms)
 
 
 def main() -> None:

@@ -71,7 +71,7 @@ def reported(history, period, sources):
     snapshot, report = history.snapshot(), ReportSpec("r", "r", history.topic, measures)
     sources = [*sources, *load_sources(snapshot.journal.timings, history.topic)]
     gaps = [range(gap.start_ms, gap.end_ms) for gap in snapshot.gaps(ANY_TIME)]
-    stored = History(StoredDays(snapshot, [], ANY_TIME), gaps, TopicLabels(), None, sources=sources)
+    stored = History(StoredDays(snapshot, [], ANY_TIME), gaps, TopicLabels(), sources=sources)
     steps = compute(report, Calendar(UTC), [period.start, period.stop], stored, now_ms=at(20), scratch=history.path)
     return {cell["key"]: cell for cell in objects(finished(steps).cells)}
 

@@ -11,16 +11,18 @@ from headworks.historian.charts.recent import Search
 from headworks.history.changes.edits import Delete, RowSelection
 from headworks.history.files.auxiliary_files import is_archive_scratch
 from headworks.history.files.file_names import DAY_MS
+from headworks.history.reports import readings
 from headworks.history.series import archived_days, summaries
 from headworks.history.series.points import Signal, Wanted
-from headworks.history.series.summaries import BLOCK_DAYS, COARSE_MS, Entry, Subject, SummaryFiles, block_of
+from headworks.history.series.summaries import BLOCK_DAYS, COARSE_MS, Entry, SummaryFiles, block_of
 from headworks.history.series.upkeep import keep_up
 from support.history import at, bag, row
+from support.reports import cells_of, measure, report_of
 from support.routes import route
 from support.trends import summary_files, trend
 
 V, PERIOD = Signal("a", "v"), range(at(1), at(10))
-SUBJECT = Subject(V, COARSE_MS, per_node=False)
+SUBJECT = V, COARSE_MS, False
 
 
 @pytest.fixture
@@ -34,7 +36,7 @@ def merged(history):
 
 
 def stored(history):
-    return SummaryFiles(history.path, "s", {})
+    return SummaryFiles(history.storage.summaries_directory, {})
 
 
 def summarised_days(history):
@@ -67,6 +69,18 @@ def test_a_pattern_reads_rows_only_once(merged, monkeypatch):
     first = trend(*arguments)
     monkeypatch.setattr(archived_days, "row_groups", None)
     assert trend(*arguments) == first and first[V]["count"] == 216
+
+
+def test_a_report_uses_the_same_cache_and_loses_its_entries_with_their_rows(merged, monkeypatch):
+    arguments = merged, report_of(measure("max", hold_s=7200)), at(2), at(9)
+    first = cells_of(*arguments)
+    catch_up(merged)
+    with monkeypatch.context() as patched:
+        patched.setattr(readings, "row_groups", None)
+        assert cells_of(*arguments) == first and {cell["max"] for cell in first} == {4}
+    merged.maintain(f"retention={round(time.time() - at(18) / 1000)}s")
+    catch_up(merged)
+    assert len(summary_files(merged)) <= 1  # the list of visited days
 
 
 def test_an_interrupted_round_is_continued(merged):
@@ -111,17 +125,17 @@ def test_a_trend_does_without_summaries_that_cannot_be_written(merged):
 
 def test_a_full_block_loses_its_older_half(tmp_path, monkeypatch):
     monkeypatch.setattr(summaries, "BYTES_MIN", 4096)
-    store, subjects = SummaryFiles(tmp_path, "s", {0: 4 * 6 * 4096}), [SUBJECT._replace(width_ms=n) for n in range(7)]
+    store, subjects = SummaryFiles(tmp_path / "s", {0: 4 * 6 * 4096}), [(n,) for n in range(7)]
     for number, subject in enumerate(subjects):
         for _ in range(1 if number >= 5 else 2):
             store.write(subject, 0, {1: Entry(b"f")})
         os.utime(store._path(subject, 0), (number, number))
     assert [bool(store.read(subject, 0)) for subject in subjects] == [False] * 3 + [True] * 4
-    assert store.fullness(0) == SummaryFiles(tmp_path, "s", {0: 4 * 6 * 4096}).fullness(0) == 4 / 6
+    assert store.fullness(0) == SummaryFiles(tmp_path / "s", {0: 4 * 6 * 4096}).fullness(0) == 4 / 6
 
 
 def test_only_blocks_without_files_and_outdated_entries_are_deleted(tmp_path, monkeypatch):
-    store, other = SummaryFiles(tmp_path, "s", {BLOCK_DAYS: 1}), SUBJECT._replace(per_node=True)
+    store, other = SummaryFiles(tmp_path / "s", {BLOCK_DAYS: 1}), ("other",)
     for block in (0, BLOCK_DAYS):
         store.write(SUBJECT, block, {block: Entry(b"old"), block + 1: Entry(b"new")})
         store.write(other, block, {block: Entry(b"old")})

@@ -21,7 +21,7 @@ from headworks.records.doubtful_readings import poll_headers, rated_at_most
 from headworks.signals.labels import TopicLabels
 from headworks.streams.log.record_batch import Record
 from support.history import at
-from support.reports import HOUR, MINUTE, MemoryCache, measure, objects
+from support.reports import HOUR, MINUTE, measure, objects
 from support.sizes import seeds, size
 from support.spans import sampled, source
 from support.trends import trend
@@ -52,8 +52,8 @@ def sources_with_outages(chance):
     return [polled, source(*spans, keys=["changes"], timing=ON_CHANGE)]
 
 
-def report_cells(history, period, sources, cache):
-    stored = History(StoredDays(history.snapshot(), [], ANY_TIME), [], TopicLabels(), cache, sources=sources)
+def report_cells(history, period, sources):
+    stored = History(StoredDays(history.snapshot(), [], ANY_TIME), [], TopicLabels(), sources=sources)
     report = ReportSpec("r", "r", history.topic, MEASURES)
     steps = compute(report, Calendar(UTC), [period.start, period.stop], stored, now_ms=at(20), scratch=history.path)
     return {cell["key"]: cell for cell in objects(finished(steps).cells)}
@@ -61,7 +61,7 @@ def report_cells(history, period, sources, cache):
 
 @pytest.mark.parametrize("seed", seeds(size("TREND_SEEDS", 8, gate=2)))
 def test_totals_agree_before_and_after_late_readings(history, seed):
-    chance, cache = random.Random(seed), MemoryCache()
+    chance = random.Random(seed)
     signals, sources = [Signal("polled", "v"), Signal("changes", "v")], sources_with_outages(chance)
     for item in sources:
         item.topics = {history.topic: "copied"}
@@ -71,7 +71,7 @@ def test_totals_agree_before_and_after_late_readings(history, seed):
     for batch in (rows, late):
         history.archive(*batch)
         history.maintain()
-        cells = report_cells(history, period, sources, cache)
+        cells = report_cells(history, period, sources)
         for width_ms in WIDTHS_MS:
             for signal, series in trend(history, signals, period, width_ms, sources=sources).items():
                 stats, cell = series["stats"], cells[signal.key]

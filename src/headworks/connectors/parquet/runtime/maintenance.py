@@ -125,7 +125,7 @@ class Maintenance:
             listed = storage.list_files()
             writers = same_writers(storage, listed, writer_of(self._route.target_group))
             own = [file for file in listed if file.name.writer in writers]
-            if SummaryFiles(storage.directory, storage.prefix, {}).is_due(own, round(time.time() * 1000)):
+            if SummaryFiles(storage.summaries_directory, {}).is_due(own, round(time.time() * 1000)):
                 self._child_output(SUMMARIES_MODULE, storage, own)
         except (Error, OSError) as error:
             if not self._route.stopping.is_set():
