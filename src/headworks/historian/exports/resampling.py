@@ -239,12 +239,11 @@ class Changes:
         self.times_ms, self.values = array("q"), array("d")
 
     def add(self, segments: Iterable[Segment]) -> None:
-        """Of several readings with the same time, the last one counts."""
+        """Of several good readings with the same time, the last one counts. Each lasts for at least a millisecond."""
         times_ms, values = self.times_ms, self.values
-        for start_ms, end_ms, value, _, _, _ in segments:
-            if start_ms == end_ms:
-                continue
-            if times_ms and times_ms[-1] == start_ms:  # the previous value is replaced, and does not end
+        for start_ms, valid_until_ms, value, _, _, _ in segments:
+            end_ms = max(valid_until_ms, start_ms + 1)
+            while times_ms and times_ms[-1] >= start_ms:  # the previous value is replaced, and does not end
                 times_ms.pop()
                 values.pop()
             times_ms.append(start_ms)

@@ -34,8 +34,8 @@ def test_the_time_between_readings_counts_and_the_outage_does_not(history, tmp_p
     parts = segments(history, Signal("a", "v"), PERIOD, sources=[source(*spans)])
     changes = Changes(PERIOD, float)
     changes.add(parts)
-    held = [row for row in rows if not evidence_age_ms or row["time"] != STOP - 200]  # nothing shows how long it lasted
-    assert changes.values_at(row["time"] for row in held) == [row["v"] for row in held]
+    assert changes.values_at(row["time"] for row in rows) == [row["v"] for row in rows]
+    assert isnan(*changes.values_at([STOP + 1]))
     expected = [not 60 <= second < 60 + outage_ms // 1000 for second in range(180)]
     assert seconds("mean", parts) == seconds("last", parts) == expected
 
