@@ -17,7 +17,7 @@ from support.processes import alive
 from support.waiting import wait_for
 
 COMMANDS = (
-    "push sleeper drain", "values set level 2", "values ls", "values get level", "next", "next sleeper", "events",
+    "send sleeper drain", "values set level 2", "values ls", "values get level", "next", "next sleeper", "events",
     "events sleeper", "requests", "config", "graph", "why sleeper", "status sleeper", "store ls", "start sleeper",
     "topic ls",
 )  # fmt: skip
@@ -61,7 +61,7 @@ def test_every_command_waits_for_the_system_process() -> None:
         answers = {line: process.communicate(timeout=180)[0] for line, process in begun.items()}
         assert {line: answers[line] for line, process in begun.items() if process.returncode} == {}
         assert told_why.wait(180) == 0
-        assert "queued `drain` for sleeper#1" in answers["push sleeper drain"]
+        assert "queued `drain` for sleeper#1" in answers["send sleeper drain"]
 
 
 def test_commands_do_not_wait_for_a_held_system_process() -> None:
@@ -69,7 +69,7 @@ def test_commands_do_not_wait_for_a_held_system_process() -> None:
         here.up()
         here.hw("debug", "system", "hold").good()
         wait_for(lambda: here.hw("ps").code == 69, "the system process to be away")
-        for line in ("push sleeper drain", "values ls", "stop sleeper"):
+        for line in ("send sleeper drain", "values ls", "stop sleeper"):
             done = here.hw(*line.split())
             assert done.code == 69 and "hw debug system release" in done.err, done
         here.hw("debug", "system", "release").good()
