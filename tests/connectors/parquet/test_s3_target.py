@@ -25,11 +25,14 @@ from headworks.history.files.file_names import DAY_MS
 from headworks.history.files.last_states import read_last_states
 from headworks.history.files.recorded_gaps import RecordedGaps
 from headworks.history.inferred_gaps import ArchiveGaps
+from headworks.history.snapshot import ArchiveSnapshot
+from headworks.home import Layout
 from headworks.model.stage.positions import Position
 from headworks.stage.interface import move_position
 from headworks.streams.client.connect import connect
 from headworks.streams.client.topic_lookup import id_of
 from headworks.streams.log.record_batch import Record
+from headworks.system.cleanup.query_cache import UNUSED_S, expire_query_cache
 from support import seaweedfs
 from support.broker_server import running
 from support.ports import free_port
@@ -245,6 +248,25 @@ def test_a_bucket_keeps_the_last_states(endpoint: str) -> None:
         expiring.run_once()
         assert seaweedfs.numbers(endpoint, "states") == [2]
         assert [rows["n"].to_pylist() for rows in read_last_states(expiring._storage, 0)] == [[1]]
+
+
+def test_the_summaries_of_a_bucket_are_in_the_query_cache_and_expire(endpoint: str, tmp_path: Path) -> None:
+    address = f"parquet:s3://{seaweedfs.LOGIN}@lake/summarised?endpoint={endpoint}"
+    with closing(target_at(address, "main.copy.to.lake")) as target:
+        target.open("raw", [0])
+        target.write([Record(b"fan", b'{"n":1}', (), 9000 * DAY_MS)], {0: Position(1)})
+        target.flush()
+    (cache := tmp_path / Layout.QUERY_CACHE).parent.mkdir()
+    snapshot = ArchiveSnapshot(target.maintenance._storage, range(9001 * DAY_MS), cache=cache)
+    snapshot.list_all()
+    days = snapshot.summarised_days()
+    days.store(("keys",), 9000, ["fan"])
+    days.save()
+    assert snapshot.summarised_days().summary(("keys",), 9000, list[str]) == ["fan"]
+    (path,) = cache.glob("*/*/*")
+    os.utime(path, (0, time.time() - 2 * UNUSED_S))
+    expire_query_cache(tmp_path)
+    assert snapshot.summarised_days().summary(("keys",), 9000, list[str]) is None
 
 
 def test_a_gap_is_committed_with_the_position_and_repeated_by_later_commits(endpoint: str, tmp_path: Path) -> None:

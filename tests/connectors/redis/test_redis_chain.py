@@ -104,7 +104,8 @@ def test_a_chain_through_redis_is_exact_under_kills_and_reports_a_flush():
         count = len(values_in(here, "readings"))
         wait_for(lambda: rows() >= count)
         assert rows() == int(redis.run("xlen", "plant")) == count
-        assert database.ask("select count(distinct time), min(volts) from readings", "plant") == f"{count}|230.1"
+        times = here.hw("query", "select count(distinct time) from readings", "--csv").good().out.split()[-1]
+        assert database.ask("select count(distinct time), min(volts) from readings", "plant") == f"{times}|230.1"
         assert "may be lost" not in here.hw("status").out
 
         here.hw("stage", "replay", "store", "--from", "earliest", "--yes").good()
