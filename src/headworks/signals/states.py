@@ -3,7 +3,8 @@
 The first of these that applies is the state:
 
     disconnected   the stage is stopped or frozen, its connection is down, or the device does not respond to polls
-    stale          the device is overdue by its interval or by a `silent_for` rule, or its value is unconfirmed
+    stale          the device is overdue by its interval or by a `silent_for` rule, or its value is unconfirmed or
+                   superseded by input that waits to be read
     bad            the latest record has bad or missing readings
     good
 
@@ -90,7 +91,7 @@ class StageDevices:
         self.settings = settings
         self.latest = LatestRecords()
         self.evicted = 0
-        # The stale devices that need an alert, and whether each has had time to send since the connection returned.
+        # The stale devices that need an alert, and whether a message would have been read by now.
         self.overdue: dict[str, bool] = {}
         self.silent_together: set[str] = set()  # those of them since whose due time no device has sent anything
         self.invalid: set[str] = set()  # the devices whose latest record is bad, unless the source reports them itself
@@ -277,7 +278,7 @@ class StageDevices:
         status = self.status
         run = self.header.stream, status.started_s, self.lost_s, self.missing_since
         source = status.is_exhaustive, status.reports_changes, status.may_drop_records, status.every_s, status.delay_s
-        basis = self._epoch, self.evicted, self.settings, run, source
+        basis = self._epoch, self.evicted, self.settings, run, source, status.is_delayed, status.delayed
         return Bookmark(basis, self.header.after, self._record_count, len(self._gained_numeric))
 
     def changed_since(self, bookmark: Bookmark) -> list[LatestRecord] | None:
@@ -380,7 +381,7 @@ class StageDevices:
         """A faster `health` without an outage, for a device in `Due.timely`."""
         status = self.status
         may_be_unconfirmed = newest.is_retained or newest.stored_s < status.started_s or newest.stored_s < self.lost_s
-        if may_be_unconfirmed or newest.key in status.faults:
+        if may_be_unconfirmed or newest.key in status.faults or self._is_delayed(newest.key):
             return self.health(newest.key, "", now_s).state
         return "good" if self.quality(newest) == "good" else "bad"
 
@@ -437,7 +438,7 @@ class StageDevices:
         faults = self.status.faults
         for key, (tolerated_s, spread_until_s) in self._expired.items():
             if key not in faults:
-                self.overdue[key] = now_s - connected_s > tolerated_s
+                self.overdue[key] = now_s - connected_s > tolerated_s and not self._is_delayed(key)
                 if heard_s < spread_until_s:
                     self.silent_together.add(key)
         if len(self.silent_together) < SILENT_TOGETHER_MIN:
@@ -470,6 +471,8 @@ class StageDevices:
     def _staleness(self, newest: LatestRecord, interval_s: float, now_s: float) -> str:
         if self._predates_run(newest):
             return "no reading since the stage was started"
+        if self._is_delayed(newest.key):
+            return "delayed, because newer input is waiting to be read"
         age_s = now_s - newest.stored_s
         if age_s > self._tolerated_s(interval_s):
             return f"overdue, expected every {span(max(1, round(interval_s)))}"
@@ -486,6 +489,10 @@ class StageDevices:
         if record.stored_s < self.lost_s and not (interval_s or self.status.is_exhaustive):
             return "unconfirmed, because a change may have been missed during an outage"
         return ""
+
+    def _is_delayed(self, key: str) -> bool:
+        status = self.status
+        return status.is_delayed or key in status.delayed
 
     def _predates_run(self, record: LatestRecord) -> bool:
         return self.status.is_exhaustive and record.stored_s < self.status.started_s

@@ -20,7 +20,7 @@ from headworks.records.doubtful_readings import with_nulls_marked
 from headworks.stage.delivery import Delivery
 from headworks.stage.interface import Ends
 from headworks.stage.kafka.topic_target import TopicTarget
-from headworks.stage.live_source import LiveSource
+from headworks.stage.live_source import ANY_DEVICE, LiveSource
 from headworks.stage.route import Route
 from headworks.stage.signals.feed import DeviceFeed
 from headworks.stage.signals.topic_tail import edge_offsets
@@ -33,6 +33,7 @@ lazy from headworks.stage.signals.background_source import BackgroundSource
 MARK_S, IDLE_MARK_S = 10.0, 300.0  # between the marks of a stage that writes, and of one that does not
 BLOCKED_S = 20.0  # a longer step keeps changes from the device table, as when the broker of the topic is frozen
 _FILTER = re.compile(r"\b(where|join)\b", re.IGNORECASE)
+_KEY_COLUMN = re.compile(r"\bas\s+\W?key\b", re.IGNORECASE)
 
 
 class LiveSourceDelivery(Delivery):
@@ -51,11 +52,18 @@ class LiveSourceDelivery(Delivery):
         self._is_exhaustive: bool | None = None  # if so, the source rates its readings itself
         self.feed.has_fixed_fields = source.has_fixed_fields and isinstance(transform, Unchanged)
         self._may_filter = bool(route.spec.program or route.spec.plugin or _FILTER.search(route.spec.sql))
+        has_own_keys = "key" in dict(route.spec.fields) or _KEY_COLUMN.search(route.spec.sql)
+        self._may_change_keys = bool(route.spec.program or route.spec.plugin or has_own_keys)
 
     @property
     def advice(self) -> str:
         """See `LiveSource.advice`."""
         return self._live_source.advice
+
+    @property
+    def is_input_delayed(self) -> bool:
+        """See `TargetState`."""
+        return bool(self._live_source.delayed_keys())
 
     def is_device_warning(self, warning: str) -> bool:
         """Whether a warning only sums up devices that have conditions of their own."""
@@ -65,6 +73,8 @@ class LiveSourceDelivery(Delivery):
         """Send the source's status and the new records. The gaps that a filter leaves say nothing about a device."""
         source = self._live_source
         status, (connected_s, recovery) = source.status(), source.connection
+        delayed = source.delayed_keys()
+        may_be_any_device = bool(delayed) and (ANY_DEVICE in delayed or self._may_change_keys)
         self.feed.observe(
             replace(
                 status,
@@ -74,6 +84,8 @@ class LiveSourceDelivery(Delivery):
                 may_drop_records=self._may_filter and not status.reports_changes,
                 reports_changes=status.reports_changes or self._may_filter,
                 delay_s=status.delay_s + max(0.0, source.interval_s - COMMIT_INTERVAL_S),
+                delayed=frozenset() if may_be_any_device else frozenset(filter(None, delayed)),
+                is_delayed=may_be_any_device,
             )
         )
         self.feed.send()

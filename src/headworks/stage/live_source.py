@@ -5,6 +5,9 @@ duplicates it.
 
 Each commit costs a sync, here and in every later stage. So records are held until the commit interval has passed
 since the previous batch, which delays none after a quiet period. Receiving continues meanwhile.
+
+Input that waits in a file, a socket or a broker is a backlog too. A subclass reports it in `unread`, and passes such
+records through `as_queued` once it reads them.
 """
 
 import re
@@ -37,6 +40,8 @@ OUTAGE_S_MIN = 20.0
 MARKED_OUTAGE_S_MIN = 5.0  # a shorter pause may be a slow commit
 UNKNOWN_OUTAGE_S = 7 * 86_400.0  # presumed if the previous run has left no usable time
 BURST_S, BURST_RECORDS_MIN = 1.0, 2  # after an outage, so many records were queued
+DELAYED_S = 10.0  # beyond the commit interval; input that is unread for longer makes its devices stale
+ANY_DEVICE = None  # in place of a key, for a queue that all devices share
 _TIME_NOTE = re.compile(r"at=([0-9]{1,15})")
 
 
@@ -50,6 +55,13 @@ class Connection(NamedTuple):
 
     since_s: float = 0.0
     recovery: Recovery = "none"
+
+
+class Unread(NamedTuple):
+    """Input that a source has yet to read: an estimate of its records, and the monotonic time since which it waits."""
+
+    records: int
+    since_s: float
 
 
 class LiveSource:
@@ -81,12 +93,15 @@ class LiveSource:
         has_device_time |= bool(re.search(r"\bas\s+\W?time\b", route.spec.sql, re.IGNORECASE))
         self.has_device_time = has_device_time
         self.connection = Connection()  # subclasses replace it, with a time before its first record
-        self._queue = DrainedQueue() if self.has_sender_queue and not has_device_time else None
+        # By record key. Replace it as a whole, because other threads read it.
+        self.unread: Mapping[str | None, Unread] = {}
+        self.time_notices = Notices()
+        self._queue = DrainedQueue(self.time_notices) if self.has_sender_queue and not has_device_time else None
 
     @property
     def time_warning(self) -> str:
         """A warning that records have misleading timestamps."""
-        return str(self._queue.notices) if self._queue else ""
+        return str(self.time_notices)
 
     @property
     def advice(self) -> str:
@@ -100,6 +115,20 @@ class LiveSource:
     def status(self) -> SourceStatus:
         """What the source has found out about its devices. Called from the reporting thread."""
         return SourceStatus()
+
+    def delayed_keys(self) -> set[str | None]:
+        """The keys in `unread` that have waited for unusually long. Called from the reporting thread."""
+        before_s = time.monotonic() - self.interval_s - DELAYED_S
+        return {key for key, unread in self.unread.items() if unread.since_s < before_s}
+
+    def as_queued(self, records: Sequence[Record], since_s: float) -> Sequence[Record]:
+        """Mark records with their arrival time that may have been waiting since this monotonic time."""
+        waited_s = time.monotonic() - since_s
+        if waited_s < MARKED_OUTAGE_S_MIN or self.has_device_time:
+            return records
+        if waited_s >= OUTAGE_S_MIN and len(records) >= BURST_RECORDS_MIN:
+            _warn_of_arrival_times(self.time_notices, waited_s)
+        return _with_queued_header(records, waited_s)
 
     def note_device_warning(self, warning: str) -> None:
         """Mark a warning as the summary of faults that `status` reports individually."""
@@ -211,7 +240,14 @@ class LiveSource:
         return {0: bool(self._pending or self._held)}
 
     def backlog(self, places: Mapping[int, Position]) -> Backlog:
-        """See `Source`. The sender's queue is not visible."""
+        """See `Source`. It includes the unread input."""
+        received = self._received_backlog()
+        if not (unread := self.unread.values()):
+            return received
+        waited_s = time.monotonic() - min(item.since_s for item in unread)
+        return Backlog(received.records + sum(max(1, item.records) for item in unread), time.time() - waited_s)
+
+    def _received_backlog(self) -> Backlog:
         if self._pending:
             return Backlog(len(self._pending), self._pending[0].timestamp_ms / 1000)
         return Backlog(self._held_count, self._held[0][0].timestamp_ms / 1000 if self._held else 0.0)
@@ -230,11 +266,11 @@ class DrainedQueue:
     Retained messages have not been queued.
     """
 
-    def __init__(self) -> None:
-        self.notices = Notices()
+    def __init__(self, notices: Notices) -> None:
+        self._notices = notices
         self._received_at: float | None = None
         self._outage_s, self._burst_until, self._count = 0.0, 0.0, 0
-        self._header = (QUEUED_HEADER, b"0")
+        self._waited_s = 0.0
         self._marked_until = self._drained_by = 0.0
 
     @property
@@ -252,7 +288,7 @@ class DrainedQueue:
             pause_s = time.time() - previous_run_at if is_known else UNKNOWN_OUTAGE_S
         self._received_at = now
         if pause_s >= MARKED_OUTAGE_S_MIN:
-            self._header = (QUEUED_HEADER, b"%d" % (pause_s * 1000))
+            self._waited_s = pause_s
             self._marked_until = now + BURST_S
             self._drained_by = now + min(pause_s, DRAIN_S_MAX)
         if pause_s >= OUTAGE_S_MIN and is_known:
@@ -262,8 +298,7 @@ class DrainedQueue:
         self._count += sum(RETAINED not in record.headers for record in records)
         if self._count >= BURST_RECORDS_MIN:
             self._burst_until = 0.0
-            text = f"messages that were queued for up to {span(self._outage_s)} have their arrival time"
-            self.notices.add("backlog", f"{text}, which distorts windows; declare the device's `time` in `fields`")
+            _warn_of_arrival_times(self._notices, self._outage_s)
 
     def backdate_outage(self, since_s: float) -> None:
         """The reads after this monotonic time have waited on a dead connection."""
@@ -280,10 +315,23 @@ class DrainedQueue:
             return records
         if is_limited:
             self._marked_until = min(time.monotonic() + BURST_S, self._drained_by)
-        return [
-            record if RETAINED in record.headers else record._replace(headers=(*record.headers, self._header))
-            for record in records
-        ]
+        return _with_queued_header(records, self._waited_s)
+
+
+def _warn_of_arrival_times(notices: Notices, waited_s: float) -> None:
+    text = f"messages that were queued for up to {span(waited_s)} have their arrival time"
+    notices.add("backlog", f"{text}, which distorts windows; declare the device's `time` in `fields`")
+
+
+def _with_queued_header(records: Sequence[Record], waited_s: float) -> list[Record]:
+    """Retained messages have not been queued, and a record keeps the header that it has."""
+    header = (QUEUED_HEADER, b"%d" % (waited_s * 1000))
+    return [
+        record
+        if any(name in (RETAINED[0], QUEUED_HEADER) for name, _ in record.headers)
+        else record._replace(headers=(*record.headers, header))
+        for record in records
+    ]
 
 
 def _reject_malformed(record: Record) -> Record:

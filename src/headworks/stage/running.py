@@ -189,6 +189,7 @@ def _updated(previous: TargetState, delivery: Delivery) -> TargetState:
         missed = delivery.missed
         previous = msgspec.structs.replace(previous, missed=missed.totals, missed_warning=missed.warning[:DETAIL_MAX])
         previous = msgspec.structs.replace(previous, is_device_warning=delivery.is_device_warning(warning))
+        previous = msgspec.structs.replace(previous, is_input_delayed=delivery.is_input_delayed)
     return msgspec.structs.replace(
         previous,
         problem=progress.problem[:DETAIL_MAX],

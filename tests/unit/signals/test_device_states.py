@@ -619,3 +619,33 @@ def test_a_large_failure_has_the_same_conditions_with_the_index(
     assert [item.id.rpartition(":")[2] for item in failures[:3]] == ["d39", "d0", "d1"] and len(failures) == 26
     assert failures[LISTED_MAX].text.endswith("currently 20") and outage.text.endswith("d18, d19 and 20 more")
     assert outage.devices is not None and outage.devices.values == {"line": ("0", "1")}
+
+
+def test_a_device_whose_input_waits_is_neither_good_nor_silent(tmp_path: Path) -> None:
+    plant = Plant(tmp_path)
+    plant.every_minute(oven=20.0, press=3.5)
+    plant.feed.observe(SourceStatus(delayed=frozenset({"oven"})))
+    plant.after(1)
+    assert plant.states() == ["stale", "good"]
+    assert plant.devices()[0].reason == "delayed, because newer input is waiting to be read"
+    plant.after(200)
+    assert plant.failures() == ["device:press"]
+    plant.feed.observe(SourceStatus())
+    plant.after(1, oven=999.0, press=3.5)
+    assert plant.states() == ["good", "good"]
+
+
+def test_a_shared_queue_delays_all_devices(tmp_path: Path) -> None:
+    plant = Plant(tmp_path)
+    plant.every_minute(oven=20.0, press=3.5, pump=1.5)
+    plant.feed.observe(SourceStatus(is_delayed=True))
+    plant.after(1, oven=21.0)
+    assert plant.states() == ["stale"] * 3
+    plant.after(200)
+    assert not plant.failures()
+    plant.feed.observe(SourceStatus())
+    plant.after(1, oven=21.0, pump=1.5)
+    assert plant.states() == ["good", "stale", "good"]
+    for _ in range(3):
+        plant.after(60, oven=21.0, pump=1.5)
+    assert plant.failures() == ["device:press"]

@@ -1,5 +1,6 @@
 """When a live source commits, in simulated time, with a sender that limits its unacknowledged messages."""
 
+import time
 from collections.abc import Callable, Sequence
 from math import inf
 from types import SimpleNamespace
@@ -8,8 +9,9 @@ import pytest
 
 from headworks.connectors.mqtt.runtime.window import InflightWindow
 from headworks.model.stage.positions import Position
+from headworks.records.event_order import queued_ms
 from headworks.stage import live_source
-from headworks.stage.live_source import BATCH_BYTES_MAX, BATCH_RECORDS_MAX, LiveSource
+from headworks.stage.live_source import BATCH_BYTES_MAX, BATCH_RECORDS_MAX, LiveSource, Unread
 from headworks.streams.log.record_batch import Record
 from support.routes import route
 
@@ -145,3 +147,15 @@ def test_a_full_batch_does_not_wait_for_the_interval(count: int, size_bytes: int
     (first,) = sender.read({0: Position(0)}, 0.0)
     sender.acknowledge({0: first.following})
     assert [len(batch.records) for batch in sender.read({0: first.following}, 0.0)] == [count]
+
+
+def test_unread_input_is_a_backlog_and_delays_its_devices() -> None:
+    sender, now_s = Sender([], "", None, 0), time.monotonic()
+    sender.unread = {"press": Unread(5000, now_s - 600), "oven": Unread(1, now_s + 60)}
+    backlog = sender.backlog({0: Position(0)})
+    assert backlog.records == 5001 and backlog.since == pytest.approx(time.time() - 600, abs=60)
+    assert sender.delayed_keys() == {"press"}
+    records = [Record(b"press", b"1"), Record(b"press", b"2")]
+    assert sender.as_queued(records, now_s + 60) == records and not sender.time_warning
+    assert all(queued_ms(record) >= 600_000 for record in sender.as_queued(records, now_s - 600))
+    assert "distorts windows" in sender.time_warning

@@ -68,6 +68,8 @@ class SourceStatus(msgspec.Struct, frozen=True, omit_defaults=True):
     lost_s: float = 0.0  # the end of the last outage whose messages were not recovered
     may_drop_records: bool = False  # `reports_changes` is set only because the stage filters
     poll_s: float = 0.0  # the interval of a source whose polls need not return the same devices
+    delayed: frozenset[str] = frozenset()  # the devices whose newer input has long been waiting to be read
+    is_delayed: bool = False  # likewise, but the input may be of any device
 
     @property
     def is_subscription(self) -> bool:

@@ -25,6 +25,8 @@ BLOCKED, BEHIND = {"problem": "connection refused"}, {"waiting": 5}
         ("", BEHIND, HOUR, HOUR, ["stage-delay:main/up"]),
         ("", BEHIND | {"batch_s": HOUR}, HOUR, HOUR, []),
         ("12h", BEHIND, HOUR, HOUR, []),
+        ("", BEHIND | {"is_input_delayed": True}, 20, 0, ["stage-delay:main/up"]),
+        ("12h", BEHIND | {"is_input_delayed": True}, HOUR, HOUR, []),
         ("12h", {"warning": "rows may be missing"}, 0, 0, ["stage-warning:main/up"]),
         ("12h", {"missed_warning": "polls skipped: 9"}, 0, 0, ["stage-missed:main/up"]),
     ],
