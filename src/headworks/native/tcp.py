@@ -5,10 +5,20 @@ import socket
 import sys
 from collections.abc import Iterable
 from contextlib import suppress
+lazy import fcntl
+lazy import termios
 
 from headworks.native import IS_LINUX, IS_WINDOWS
 
-__all__ = ["acknowledge_now", "is_port_taken", "keep_alive", "limit_unacknowledged", "reuse_address", "send_pieces"]
+__all__ = [
+    "acknowledge_now",
+    "is_port_taken",
+    "keep_alive",
+    "limit_unacknowledged",
+    "reuse_address",
+    "send_pieces",
+    "unread_bytes",
+]
 
 JOINED_BYTES_MAX = 1 << 18
 
@@ -32,6 +42,13 @@ def acknowledge_now(connection: socket.socket) -> None:
     """Send a delayed acknowledgement immediately."""
     if sys.platform == "linux" and IS_LINUX:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
+
+
+def unread_bytes(connection: socket.socket) -> int:
+    """The size of the data that has arrived but was not received yet; 0 on Windows."""
+    if sys.platform == "win32":
+        return 0
+    return int.from_bytes(fcntl.ioctl(connection, termios.FIONREAD, bytes(4)), sys.byteorder)
 
 
 def is_port_taken(error: OSError) -> bool:

@@ -27,6 +27,7 @@ class Backlog(NamedTuple):
 
     records: int
     since: float = 0.0
+    is_input_delayed: bool = False  # see `TargetState`
 
 
 class Source(Protocol):

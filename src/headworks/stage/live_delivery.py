@@ -60,11 +60,6 @@ class LiveSourceDelivery(Delivery):
         """See `LiveSource.advice`."""
         return self._live_source.advice
 
-    @property
-    def is_input_delayed(self) -> bool:
-        """See `TargetState`."""
-        return bool(self._live_source.delayed_keys())
-
     def is_device_warning(self, warning: str) -> bool:
         """Whether a warning only sums up devices that have conditions of their own."""
         return bool(warning) and warning in self._live_source.device_warnings

@@ -31,7 +31,7 @@ from headworks.stage.missed_input import MissedInput
 from headworks.stage.notices import Notices
 from headworks.stage.route import Route
 from headworks.stage.tick.slots import next_slot
-from headworks.streams.log.record_batch import Record
+from headworks.streams.log.record_batch import Headers, Record
 
 MALFORMED = "hw-malformed"
 DRAIN_S_MAX = 60.0  # after an outage, a source that is still at its limit is presumed to be busy
@@ -119,7 +119,10 @@ class LiveSource:
     def delayed_keys(self) -> set[str | None]:
         """The keys in `unread` that have waited for unusually long. Called from the reporting thread."""
         before_s = time.monotonic() - self.interval_s - DELAYED_S
-        return {key for key, unread in self.unread.items() if unread.since_s < before_s}
+        return {key for key, unread in self._all_unread() if unread.since_s < before_s}
+
+    def _all_unread(self) -> list[tuple[str | None, Unread]]:
+        return list(self.unread.items())
 
     def as_queued(self, records: Sequence[Record], since_s: float) -> Sequence[Record]:
         """Mark records with their arrival time that may have been waiting since this monotonic time."""
@@ -128,7 +131,7 @@ class LiveSource:
             return records
         if waited_s >= OUTAGE_S_MIN and len(records) >= BURST_RECORDS_MIN:
             _warn_of_arrival_times(self.time_notices, waited_s)
-        return _with_queued_header(records, waited_s)
+        return _queued(records, waited_s)
 
     def note_device_warning(self, warning: str) -> None:
         """Mark a warning as the summary of faults that `status` reports individually."""
@@ -242,10 +245,11 @@ class LiveSource:
     def backlog(self, places: Mapping[int, Position]) -> Backlog:
         """See `Source`. It includes the unread input."""
         received = self._received_backlog()
-        if not (unread := self.unread.values()):
+        if not (unread := [item for _, item in self._all_unread()]):
             return received
         waited_s = time.monotonic() - min(item.since_s for item in unread)
-        return Backlog(received.records + sum(max(1, item.records) for item in unread), time.time() - waited_s)
+        count = received.records + sum(max(1, item.records) for item in unread)
+        return Backlog(count, time.time() - waited_s, waited_s > self.interval_s + DELAYED_S)
 
     def _received_backlog(self) -> Backlog:
         if self._pending:
@@ -315,7 +319,7 @@ class DrainedQueue:
             return records
         if is_limited:
             self._marked_until = min(time.monotonic() + BURST_S, self._drained_by)
-        return _with_queued_header(records, self._waited_s)
+        return _queued(records, self._waited_s)
 
 
 def _warn_of_arrival_times(notices: Notices, waited_s: float) -> None:
@@ -323,15 +327,20 @@ def _warn_of_arrival_times(notices: Notices, waited_s: float) -> None:
     notices.add("backlog", f"{text}, which distorts windows; declare the device's `time` in `fields`")
 
 
-def _with_queued_header(records: Sequence[Record], waited_s: float) -> list[Record]:
+def with_queued_header(headers: Headers, waited_s: float) -> Headers:
     """Retained messages have not been queued, and a record keeps the header that it has."""
-    header = (QUEUED_HEADER, b"%d" % (waited_s * 1000))
-    return [
-        record
-        if any(name in (RETAINED[0], QUEUED_HEADER) for name, _ in record.headers)
-        else record._replace(headers=(*record.headers, header))
-        for record in records
-    ]
+    if any(name in (RETAINED[0], QUEUED_HEADER) for name, _ in headers):
+        return headers
+    return (*headers, (QUEUED_HEADER, b"%d" % (waited_s * 1000)))
+
+
+def _queued(records: Sequence[Record], waited_s: float) -> Sequence[Record]:
+    """It works on columns, because the source is already too slow."""
+    frame = Frame.of(records)
+    marked = {headers: with_queued_header(headers, waited_s) for headers in frame.distinct_headers}
+    return Frame.from_fields(
+        frame.keys, frame.values, list(map(marked.__getitem__, frame.headers)), frame.timestamps_ms
+    )
 
 
 def _reject_malformed(record: Record) -> Record:

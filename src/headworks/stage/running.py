@@ -189,12 +189,12 @@ def _updated(previous: TargetState, delivery: Delivery) -> TargetState:
         missed = delivery.missed
         previous = msgspec.structs.replace(previous, missed=missed.totals, missed_warning=missed.warning[:DETAIL_MAX])
         previous = msgspec.structs.replace(previous, is_device_warning=delivery.is_device_warning(warning))
-        previous = msgspec.structs.replace(previous, is_input_delayed=delivery.is_input_delayed)
     return msgspec.structs.replace(
         previous,
         problem=progress.problem[:DETAIL_MAX],
         waiting=progress.waiting.records,
         since=progress.waiting.since,
+        is_input_delayed=progress.waiting.is_input_delayed,
         delivered=progress.delivered,
         dead=progress.dead,
         late=progress.late,

@@ -60,7 +60,7 @@ def test_a_backlog_crosses_the_link_once(
         source = source_at(prefix.format(line.address) + topic, group=topic)
         written = position = source.resume({})
         while len(offsets) < 12_000:
-            assert source.backlog(written) == (12_000 - written[0].offset, (TIME_MS + written[0].offset) / 1000)
+            assert source.backlog(written)[:2] == (12_000 - written[0].offset, (TIME_MS + written[0].offset) / 1000)
             for batch in source.read(position, 1.0):
                 offsets += [record.offset for record in batch.records]
                 written, position = position, {0: batch.following}  # the target lags by one batch

@@ -4,8 +4,10 @@ import os
 import socket
 import time
 import tty
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -17,9 +19,12 @@ from headworks.connectors.lines.runtime.samples import discover
 from headworks.errors import NotFound, Unavailable
 from headworks.model.stage.positions import Position
 from headworks.model.stage.specs import StageSpec
+from headworks.records.event_order import queued_ms
+from headworks.stage import live_source
 from headworks.stage.assemble import transform_of
 from headworks.stage.transforms.field_proposal import proposed_fields
 from headworks.streams.client.connect import connect
+from headworks.streams.log.record_batch import Record
 from support.broker_server import Running
 from support.ports import free_port
 from support.routes import source_at
@@ -54,6 +59,41 @@ def test_a_tcp_instrument_is_reconnected_without_joining_two_lines() -> None:
                     connection.sendall(b"5 kg\r\nREADY\r\n%b kg\r\n99." % weight)
                     assert next_values(source) == [b'{"kg":%b}' % weight]
                     assert not source.status().outage
+
+
+def test_lines_that_wait_in_a_socket_are_a_backlog(monkeypatch: pytest.MonkeyPatch) -> None:
+    port, frozen_s, places = free_port(), 0, {0: Position(0)}
+    clock = SimpleNamespace(monotonic=lambda: time.monotonic() + frozen_s, time=time.time, time_ns=time.time_ns)
+    for module in (instrument, live_source):
+        monkeypatch.setattr(module, "time", clock)
+    source = source_at(f"tcp://127.0.0.1:{port}?columns=n&first_line=keep")
+    with socket.create_server(("127.0.0.1", port)) as server, closing(source.listen(lambda: True)) as reads:
+        server.settimeout(TIMEOUT_S)
+        with ThreadPoolExecutor() as pool:
+            first = pool.submit(next, reads)
+            connection = server.accept()[0]
+            connection.sendall(b"1000\n")
+        with connection:
+            assert list(map(queued_ms, first.result())) == [0]
+            connection.sendall(b"1000\n" * 3000)
+            frozen_s = 3600
+            late = list(next(reads))
+            assert source.delayed_keys() == {live_source.ANY_DEVICE} and source.backlog(places).is_input_delayed
+            assert source.backlog(places).records == pytest.approx(3000 - len(late), rel=0.01)
+            while len(late) < 3000:
+                late += next(reads)
+            assert min(map(queued_ms, late)) >= 3_600_000 and "distorts windows" in source.time_warning
+            assert not source.backlog(places).records
+            connection.sendall(b"1000\n")
+            assert list(map(queued_ms, next(reads))) == [0]
+
+
+def test_lines_that_wait_for_a_slow_stage_are_a_backlog(monkeypatch: pytest.MonkeyPatch) -> None:
+    source = source_at(f"tcp://127.0.0.1:{free_port()}?columns=n")
+    source.emit([Record(b"scale", b"1")] * 5)
+    monkeypatch.setattr(live_source, "time", SimpleNamespace(monotonic=lambda: time.monotonic() + 60, time=time.time))
+    backlog = source.backlog({0: Position(0)})
+    assert backlog.records == 5 and backlog.is_input_delayed and source.delayed_keys()
 
 
 def test_the_gap_of_a_restart_is_reported() -> None:

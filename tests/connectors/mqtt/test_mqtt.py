@@ -318,6 +318,10 @@ def test_a_queue_in_the_broker_counts_as_saturation(
         return "the MQTT session was saturated" in delivery.missed.warning
 
     wait_for(is_saturated)
+    monkeypatch.setattr("headworks.stage.live_source.MARKED_OUTAGE_S_MIN", 0.5)  # less than the saturated period
+    hub.publish("a", range(100))
+    records = wait_for(lambda: delivery._source.receive(0.1))
+    assert delivery._source.unread and all(map(queued_ms, records))
 
 
 @pytest.mark.parametrize(

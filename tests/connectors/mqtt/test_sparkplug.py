@@ -5,9 +5,11 @@ import random
 import struct
 import subprocess
 import sys
+import threading
 import time
 import zlib
 from contextlib import closing
+from itertools import permutations
 from pathlib import Path
 from typing import Any
 
@@ -18,10 +20,12 @@ from headworks.connectors.mqtt.runtime.sparkplug import network as network_modul
 from headworks.connectors.mqtt.runtime.sparkplug import source
 from headworks.connectors.mqtt.runtime.sparkplug.network import Network
 from headworks.errors import Unavailable
+from headworks.model.stage.positions import Position
 from headworks.records.event_order import HISTORICAL, RETAINED, STILL_CURRENT, WRONG_CLOCK, order_ms
 from headworks.stage.live_source import MALFORMED
 from headworks.streams.log.record_batch import Record
 from support.mosquitto import mosquitto
+from support.routes import source_at
 from support.sizes import size
 from support.sparkplug import fields, message, metric, quality
 from support.waiting import wait_for
@@ -331,6 +335,80 @@ def test_a_gap_that_may_hide_a_birth_ends_the_aliases(network: Network) -> None:
     assert result.pop(DEAD_LETTER) and result == {"n:load": "BadNoBirth", "n/d:level": "BadNoBirth"}
 
 
+def session_messages(count: int, first_s: int = 0) -> list[Record]:
+    """A birth of a node and of its device, and then changes of the device. Each value is its message's time."""
+    births = ("NBIRTH", "n", session(7)), ("DBIRTH", "n/d", metric(first_s + 1.0, name="level", alias=2, type=10))
+    changes = [("DDATA", "n/d", metric(float(first_s + number), alias=2)) for number in range(2, count)]
+    return [
+        message(kind, path, number % 256, entry, at_ms=NOW_MS + 1000 * (first_s + number))
+        for number, (kind, path, entry) in enumerate((*births, *changes))
+    ]
+
+
+def levels(network: Network, messages: list[Record], arrival_s: int) -> list[Any]:
+    arrivals = (item._replace(timestamp_ms=NOW_MS + 1000 * arrival_s) for item in messages)
+    return [value for item in arrivals for record in network.receive(item) for value in shown([record]).values()]
+
+
+@pytest.mark.parametrize("is_first_session", [False, True])
+def test_swapped_and_repeated_messages_are_put_in_order(is_first_session: bool) -> None:
+    messages = session_messages(5, first_s=10)
+    for order in permutations(messages):
+        for repeated in order:
+            network = Network(reorder_ms=2000)
+            levels(network, [] if is_first_session else session_messages(7), 7)
+            assert levels(network, [*order[:4], repeated, order[4]], 15) == [11, 12, 13, 14]
+            assert not (network.held_count or network.expire(NOW_MS + 60_000) or alerts(network))
+
+
+def test_a_swap_keeps_the_time_of_each_sample_when_the_numbers_wrap() -> None:
+    network, messages = Network(reorder_ms=2000), session_messages(258)
+    messages[255:257] = messages[256], messages[255]._replace(timestamp_ms=NOW_MS + 256_500)
+    records = [record for item in messages for record in network.receive(item)]
+    assert [(shown([record])["n/d:level"], record.timestamp_ms // 10) for record in records] == [
+        (number, NOW_MS // 10 + 100 * number) for number in range(1, 258)
+    ]
+
+
+@pytest.mark.parametrize("end", ["timeout", "death", "birth", "disconnect", "limit"])
+def test_held_messages_are_stored_as_uncertain_if_the_missing_one_does_not_come(end: str) -> None:
+    network, messages = Network(reorder_ms=2000), session_messages(110)
+    assert levels(network, [*messages[:2], messages[3]], 3) == [1]
+    assert not network.expire(NOW_MS + 4900) and network.held_count == 1
+    records = {
+        "timeout": lambda: network.expire(NOW_MS + 5000),
+        "death": lambda: network.receive(message("NDEATH", "n", None, session(7), at_ms=NOW_MS + 4000)),
+        "birth": lambda: network.receive(session_messages(2, first_s=4)[0]),
+        "disconnect": lambda: network.disconnect(NOW_MS + 4000),
+        "limit": lambda: [record for item in messages[4:] for record in network.receive(item)],
+    }[end]()
+    assert [shown([record])["n/d:level"] for record in records[:2]] == [(n, "UncertainSequenceGap") for n in (1, 3)]
+    assert not network.held_count
+
+
+def test_the_numbers_of_a_session_whose_birth_is_lost_do_not_continue_the_previous_one() -> None:
+    network = Network(reorder_ms=2000)
+    levels(network, session_messages(4), 4)
+    assert levels(network, session_messages(6, first_s=10)[2:], 15) == []
+    assert set(shown(network.expire(NOW_MS + 17_000))) == {"n/d:level", DEAD_LETTER} and alerts(network)
+
+
+def test_a_stopping_source_stores_the_held_messages(tmp_path: Path) -> None:
+    stopping, places, records = threading.Event(), {0: Position(0)}, list[Record]()
+    with mosquitto(tmp_path) as broker:
+        address = f"{broker.url}/spBv1.0/#?format=sparkplug&reorder_timeout=30s"
+        with closing(source_at(address, stopping=stopping)) as stage_source:
+            stage_source.receive(0)
+            for item in (*session_messages(2), session_messages(4)[3]):
+                broker.publish((item.key or b"").decode(), [item.value or b""])
+            wait_for(lambda: records.extend(stage_source.receive(0.02)) or stage_source.backlog(places).records)
+            assert shown(records) == {"n/d:level": 1}
+            stopping.set()
+            assert stage_source.is_holding
+            (batch,) = stage_source.read(places, 0)
+            assert shown(list(batch.records)) == {"n/d:level": (3, "UncertainSequenceGap")}
+
+
 def test_without_a_birth_only_self_describing_values_are_stored(network: Network) -> None:
     assert set(shown(network.disconnect(NOW_MS)).values()) == {"BadNotConnected"}
     for unborn in (network, Network(network.inventory, NOW_MS)):
@@ -388,7 +466,7 @@ assert "google.protobuf" in sys.modules
 
 
 def test_damaged_messages_raise_nothing() -> None:
-    rng, network = random.Random(1), Network()
+    rng, network = random.Random(1), Network(reorder_ms=20)
     table = fields((2, "kg"), (3, 2), (4, fields((1, fields((1, 7))))))
     members = fields((2, metric(name="t", dataset=table)), (3, fields((1, "p"), (2, 3), (3, 1))))
     metrics = [session(1), metric(name="m", alias=1, template=members), metric(1.5, alias=2, properties=quality(192))]
@@ -411,6 +489,7 @@ def test_damaged_messages_raise_nothing() -> None:
         ("spBv1.0/g/+/n/#?format=sparkplug&rebirth=true&also=spBv1.0/h/#", ""),
         ("spBv1.0/g/DDATA/#?format=sparkplug", "all messages of a node"),
         ("$share/a/spBv1.0/#?format=sparkplug", "all messages of a node"),
+        ("spBv1.0/#?reorder_timeout=5s", "needs `format=sparkplug`"),
         ("spBv1.0/#?rebirth=true", "needs `format=sparkplug`"),
     ],
 )

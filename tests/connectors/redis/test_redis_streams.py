@@ -8,10 +8,11 @@ from urllib.parse import quote
 
 import pytest
 
-from headworks.connectors.redis.runtime import stream_writer
+from headworks.connectors.redis.runtime import stream_reader, stream_writer
 from headworks.errors import Conflict, Denied, Refused, Unavailable
 from headworks.model.stage.positions import Position
 from headworks.model.stage.specs import StageSpec
+from headworks.records.event_order import queued_ms
 from headworks.streams.log.record_batch import Record
 from support.certificates import self_signed
 from support.ports import free_port
@@ -212,6 +213,26 @@ def test_a_restart_that_may_have_lost_unread_entries_is_reported(snapshotted):
     assert len(stream.incidents) == 1 and "without an append-only file" in stream.incidents[0]
 
 
+def test_an_id_in_unix_seconds_is_a_time(stream):
+    stream.add([1], "1799400000-0")
+    assert [(record.timestamp_ms, queued_ms(record)) for record in stream.records()] == [(1_799_400_000_000, 0)]
+
+
+def test_waiting_entries_are_delayed_input_and_marked_unless_they_have_a_time(stream, monkeypatch):
+    monkeypatch.setattr(stream_reader, "DELAYED_S", 0.0)
+    monkeypatch.setattr(stream_reader, "MARKED_OUTAGE_S_MIN", 3600.0)
+    stream.add(range(50), "0-*")
+    source = stream.source()
+    (batch,) = source.read(source.resume({}), 0.0)
+    stream.positions = {0: batch.following}
+    backlog = source.backlog(stream.positions)
+    assert backlog.is_input_delayed and backlog.records == 50 - len(batch.records)
+    assert all(map(queued_ms, [*batch.records, *stream.records(source)]))
+    stream.add([50], "0-*")
+    assert not source.backlog(stream.positions).is_input_delayed
+    assert list(map(queued_ms, stream.records(source))) == [0]
+
+
 def test_a_stream_is_replayed_from_an_id(stream):
     stream.add(range(1200))
     source, ids = stream.source(), stream.ids()
@@ -289,7 +310,7 @@ def test_a_key_of_another_type_is_left_alone(stream):
 
 def test_a_reader_needs_only_a_read_only_account(stream):
     password = "p@ss/w?rd&1"
-    stream.server.run("acl", "setuser", "reader", "on", f">{password}", "~plant:*", "+@read", "+@transaction")
+    stream.server.run("acl", "setuser", "reader", "on", f">{password}", "~plant:*", "+@read")
     stream.add([1])
     login = stream.address.replace(f":{PASSWORD}", f"reader:{quote(password, safe='')}")
     assert stream.read(stream.source(login)) == [1]

@@ -157,7 +157,7 @@ def test_a_source_reports_its_backlog_without_consuming_it(endpoints: Endpoints,
     endpoint.add(1)
     source = endpoint.source()
     end = {0: read_all(source, {})[-1].following}
-    assert source.backlog(end) == (0, 0.0) and not numbers_in(source.read(end, 0.0))
+    assert source.backlog(end) == (0, 0.0, False) and not numbers_in(source.read(end, 0.0))
     endpoint.add(2, 3)
     assert source.backlog(end).records == 2
     assert numbers_in(read_all(source, end)) == [2, 3] and source.lost == 0

@@ -67,6 +67,9 @@ def test_saturation_time_is_measured(
         saturation.waited(idle_s)
         saturated_s += saturation.acknowledged(fill, number * cycle_s)
     assert saturated_s == (60 if is_saturated else 0)
+    assert (saturation.since is not None) == is_saturated
+    saturation.waited(2.0)
+    assert saturation.since is None
 
 
 @pytest.mark.parametrize(

@@ -128,7 +128,7 @@ class Stage(Service):
         default=None,
         description="How long records may wait before the stage counts as unhealthy and raises an alert, for example "
         "`12h` for an uplink that is offline at night. By default, an unavailable source or target counts at once, "
-        "and a backlog after 15 minutes.",
+        "unread input of devices after ten seconds, and another backlog after 15 minutes.",
     )
     bypass: Boolean = Field(
         default=False, description="Pass records through without applying `sql`, `command` or `plugin`."

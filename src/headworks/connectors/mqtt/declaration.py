@@ -17,7 +17,9 @@ from headworks.connector_api.declaration import (
     choice,
     split_path,
 )
+from headworks.connector_api.polling.connector import duration_up_to
 from headworks.connector_api.servers import TLS_OPTIONS, server_problem
+from headworks.foundation.durations import duration
 from headworks.model.stage.specs import Address
 
 FILTER_BYTES_MAX = 512  # of all filters, which are stored with the position
@@ -25,6 +27,7 @@ BROKER_QUEUE = 1000  # the default limit of several brokers, in messages per ses
 PLACEHOLDER = re.compile(r"\{([^{}/]+)\}")  # in the topic of a target
 _FILTER = re.compile(r"(?:(?:\+|[^/+#]*)/)*(?:[+#]|[^/+#]*)")
 SPARKPLUG_ROOT = "spBv1.0"  # the first level of its topics
+REORDER_TIMEOUT = "2s"
 _WHOLE_NODES = re.compile(re.escape(SPARKPLUG_ROOT) + r"(/[^/]+(/\+(/[^/]+)?)?)?/#")
 _CLIENT_ID = re.compile(r"[!-~]{1,128}")
 
@@ -37,6 +40,11 @@ def filters_in(first: str, also: str) -> list[str]:
 def without_share(topics: str) -> str:
     """The filter of a subscription that may be shared."""
     return topics.split("/", 2)[-1] if topics.startswith("$share/") else topics
+
+
+def reorder_timeout_ms(address: Address) -> int:
+    """For how long a Sparkplug source waits for a missing sequence number."""
+    return round(1000 * duration(address.options.get("reorder_timeout", REORDER_TIMEOUT)))
 
 
 def _warn_of_hidden_refusals(target: Address) -> Problem | None:
@@ -76,7 +84,8 @@ def _validate_source(address: Address) -> Problem | None:
 def _sparkplug_problem(address: Address, filters: list[str]) -> Problem | None:
     """A node numbers all its messages together, so a filter that omits some would look like their loss."""
     if "format" not in address.options:
-        return Problem("`rebirth` needs `format=sparkplug`") if "rebirth" in address.options else None
+        misplaced = [name for name in ("rebirth", "reorder_timeout") if name in address.options]
+        return Problem(f"`{misplaced[0]}` needs `format=sparkplug`") if misplaced else None
     if "broker_queue" in address.options:
         return Problem("`broker_queue` cannot be combined with `format=sparkplug`", "sequence numbers reveal losses")
     if not all(map(_WHOLE_NODES.fullmatch, filters)):
@@ -154,6 +163,11 @@ def _source(scheme: Scheme) -> Connector:
             "broker_queue": Option(_check_broker_queue, "For a source, the broker's queue limit in messages"),
             "format": Option(choice("format", "sparkplug"), "For a source, `sparkplug` decodes Sparkplug B"),
             "rebirth": Option(choice("rebirth", "true", "false"), "For Sparkplug, request missing births", "`false`"),
+            "reorder_timeout": Option(
+                partial(duration_up_to, "30s"),
+                "For Sparkplug, the wait for a message that a later one has overtaken, up to `30s`",
+                f"`{REORDER_TIMEOUT}`",
+            ),
         },
         _validate_source,
         guarantee="at least once for QoS 1 and 2, within the MQTT broker's queue limit",

@@ -202,7 +202,7 @@ class TargetState(msgspec.Struct, frozen=True):
     missed_warning: str = ""  # the recent part of it, if that is significant
     advice: str = ""  # not a condition: a result that may be wrong, or a server's harmless revision
     is_device_warning: bool = False  # `warning` only sums up devices that have conditions of their own
-    is_input_delayed: bool = False  # a live source has left input unread for so long that alarms are late
+    is_input_delayed: bool = False  # the input of devices has been left unread for so long that alarms are late
 
 
 class Address(NamedTuple):

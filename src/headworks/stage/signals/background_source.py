@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import threading
+import time
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
@@ -11,7 +12,7 @@ from itertools import accumulate
 
 from headworks.native import event_loop
 from headworks.records.frames import Frame, value_bytes
-from headworks.stage.live_source import LiveSource
+from headworks.stage.live_source import ANY_DEVICE, LiveSource, Unread
 from headworks.stage.missed_input import Cause
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record
@@ -54,7 +55,7 @@ class BackgroundSource(LiveSource):
         self.address, self._report = route.source, route.report
         self._thread: _LoopThread | None = None
         self._changed = threading.Condition()  # guards the following attributes
-        self._buffer = deque[Sequence[Record]]()  # none is empty
+        self._buffer = deque[tuple[Sequence[Record], float]]()  # each with its monotonic arrival; none is empty
         self._buffer_bytes = 0
         self._losses: set[str] = set()  # causes that are not reported yet
         self._is_suspended = False
@@ -83,7 +84,7 @@ class BackgroundSource(LiveSource):
         size_bytes = value_bytes(records)
         with self._changed:
             if records:
-                self._buffer.append(records)
+                self._buffer.append((records, time.monotonic()))
                 self._buffer_bytes += size_bytes
             if records and self._buffer_bytes > BUFFER_BYTES_MAX:
                 newest_bytes = len(records[-1].value or b"")
@@ -102,6 +103,14 @@ class BackgroundSource(LiveSource):
     @property
     def is_holding(self) -> bool:
         return super().is_holding or bool(self._buffer)
+
+    def _all_unread(self) -> list[tuple[str | None, Unread]]:
+        """The buffer delays the devices like a queue outside the process."""
+        with self._changed:
+            if not self._buffer:
+                return super()._all_unread()
+            buffered = Unread(sum(len(records) for records, _ in self._buffer), self._buffer[0][1])
+        return [*super()._all_unread(), (ANY_DEVICE, buffered)]
 
     def receive(self, wait_s: float) -> Sequence[Record]:
         if self._thread is None:
@@ -139,14 +148,14 @@ class BackgroundSource(LiveSource):
         """Remove the oldest records until at most so many bytes remain."""
         taken = list[Sequence[Record]]()
         while self._buffer and self._buffer_bytes > left_bytes:
-            records = self._buffer.popleft()
+            records, arrived_s = self._buffer.popleft()
             if self._buffer_bytes - (size_bytes := value_bytes(records)) < left_bytes:
                 rows = list(records)  # a slice of a frame would keep all of it
                 sums = list(accumulate(len(record.value or b"") for record in rows))
                 count = bisect_left(sums, self._buffer_bytes - left_bytes) + 1
                 records, size_bytes = rows[:count], sums[count - 1]
                 if count < len(rows):
-                    self._buffer.appendleft(rows[count:])
+                    self._buffer.appendleft((rows[count:], arrived_s))
             taken.append(records)
             self._buffer_bytes -= size_bytes
         return Frame.joined(taken)

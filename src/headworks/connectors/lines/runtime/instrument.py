@@ -1,12 +1,14 @@
 """Reads the lines that an instrument sends on a serial port or a TCP connection. Nothing is sent to it.
 
 A connection may begin in the middle of a line, so its first line counts only after a silence.
+
+A line gets the time at which it is read. It may have been waiting in the kernel since the last read that left nothing.
 """
 
 import asyncio
 import socket
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from urllib.parse import urlsplit
 
@@ -19,8 +21,8 @@ from headworks.foundation.durations import backoff_s
 from headworks.model.signals.device_readings import SourceStatus
 from headworks.model.stage.specs import Address
 from headworks.native.devices import SerialSettingsError, error_text, is_port_busy
-from headworks.native.tcp import keep_alive
-from headworks.stage.live_source import Connection, malformed
+from headworks.native.tcp import keep_alive, unread_bytes
+from headworks.stage.live_source import ANY_DEVICE, Connection, Unread, malformed
 from headworks.stage.missed_input import GAP_S_MIN, Cause
 from headworks.stage.route import Route
 from headworks.stage.signals.background_source import BackgroundSource
@@ -33,7 +35,9 @@ INTERRUPTED_S = 10.0
 BACKOFF_S, BACKOFF_S_MAX = 0.5, 10.0
 SERIAL_BUFFER_BYTES = 4000  # the kernel drops input beyond about so much
 UNMATCHED_MAX = 100  # lines in a row
-Receive = Callable[[], bytes]  # returns nothing after `WAIT_S`, and raises OSError
+READ_BYTES = ROW_BYTES_MAX // 16
+# Returns data, or none after `WAIT_S`, and the number of bytes that it has left. Raises OSError.
+Receive = Callable[[], tuple[bytes, int]]
 
 
 class LineBuffer:
@@ -115,6 +119,7 @@ class InstrumentSource(BackgroundSource):
                 self.emit(records)
         except OSError as error:
             self._outage = self.failure(error)
+        self.unread = {}
         return has_delivered
 
     def failure(self, error: OSError) -> str:
@@ -122,7 +127,7 @@ class InstrumentSource(BackgroundSource):
         reason = error_text(error.errno) if error.errno and error.errno > 0 else error.strerror or str(error)
         return f"cannot read {self.address.shown}: {reason}"
 
-    def listen(self, is_wanted: Callable[[], bool]) -> Iterator[list[Record]]:
+    def listen(self, is_wanted: Callable[[], bool]) -> Iterator[Sequence[Record]]:
         """The records of one connection. Its unfinished last line is dropped. Raises OSError."""
         trusts_start = self.address.options.get("first_line") == "keep"
         with (_serial_port if self.address.kind == "serial" else _tcp_connection)(self.address) as receive:
@@ -130,9 +135,18 @@ class InstrumentSource(BackgroundSource):
             self._outage = ""
             self._count_unheard()
             lines = LineBuffer(self._reader, time.monotonic(), trusts_start=trusts_start)
+            drained_s = time.monotonic()
             while is_wanted():
-                if rows := lines.add(receive(), time.monotonic()):
-                    yield list(map(self._record, rows))
+                data, left_bytes = receive()
+                now_s, since_s = time.monotonic(), drained_s
+                rows = lines.add(data, now_s)
+                if left_bytes:
+                    self.unread = {ANY_DEVICE: Unread(left_bytes * len(rows) // len(data), since_s)}
+                else:
+                    self.unread = {}
+                    drained_s = now_s
+                if rows:
+                    yield self.as_queued(list(map(self._record, rows)), since_s)
 
     def _count_unheard(self) -> None:
         """An instrument has no declared interval, so the number of lost lines is unknown."""
@@ -147,16 +161,16 @@ class InstrumentSource(BackgroundSource):
 
 @contextmanager
 def _tcp_connection(address: Address) -> Iterator[Receive]:
-    def receive() -> bytes:
+    def receive() -> tuple[bytes, int]:
         try:
-            data = connection.recv(ROW_BYTES_MAX // 16)
+            data = connection.recv(READ_BYTES)
         except TimeoutError as error:
             if error.errno:  # of the keepalive probes
                 raise
-            return b""
+            return b"", 0
         if not data:
             raise ConnectionError("the connection was closed")
-        return data
+        return data, max(1, unread_bytes(connection)) if len(data) == READ_BYTES else 0
 
     url = urlsplit(address.place)
     with socket.create_connection((url.hostname, url.port or 0), CONNECT_S) as connection:
@@ -167,10 +181,12 @@ def _tcp_connection(address: Address) -> Iterator[Receive]:
 
 @contextmanager
 def _serial_port(address: Address) -> Iterator[Receive]:
-    def receive() -> bytes:
+    def receive() -> tuple[bytes, int]:
+        if not (first := bytes(port.read(1))):
+            return b"", 0
         if (waiting := port.in_waiting) >= SERIAL_BUFFER_BYTES:
             raise ConnectionError("its input has overflowed")
-        return bytes(port.read(max(1, waiting)))
+        return first + port.read(waiting), 0
 
     try:
         with Serial(address.place, exclusive=True, timeout=WAIT_S, **serial_settings(address.options)) as port:

@@ -21,6 +21,7 @@ class Saturation:
     def __init__(self) -> None:
         self._pings = 0  # without a response
         self.batch_idle_s = 0.0  # since the last acknowledgement
+        self.since: float | None = None  # the start of the saturated periods, while messages keep coming
         self._begin(-inf)
 
     def _begin(self, now: float) -> None:
@@ -41,6 +42,8 @@ class Saturation:
         if not self._pings:
             self._idle_s += seconds
             self.batch_idle_s += seconds
+            if self.batch_idle_s > IDLE_SHARE_MAX * PERIOD_S:
+                self.since = None
 
     def acknowledged(self, fill: float, now: float) -> int:
         """Count a batch that filled this share of the window. Returns the length of a saturated period, or 0."""
@@ -55,8 +58,10 @@ class Saturation:
             return 0
         is_busy = self._idle_s < IDLE_SHARE_MAX * period_s
         is_full = self._fill >= FULL_SHARE_MIN * self._batches
+        is_saturated = is_busy and is_full
+        self.since = (self.since or self._began_at) if is_saturated else None
         self._begin(now)
-        return round(period_s) if is_busy and is_full else 0
+        return round(period_s) if is_saturated else 0
 
 
 class Bursts:

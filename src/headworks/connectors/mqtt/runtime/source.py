@@ -30,7 +30,7 @@ from headworks.native.machine import machine_id
 from headworks.records.event_order import RETAINED
 from headworks.records.frames import value_bytes
 from headworks.stage import memory
-from headworks.stage.live_source import BATCH_RECORDS_MAX, Connection, LiveSource
+from headworks.stage.live_source import ANY_DEVICE, BATCH_RECORDS_MAX, Connection, LiveSource, Unread
 from headworks.stage.missed_input import Cause
 from headworks.stage.positions.writer import fetch_home
 from headworks.stage.route import Route
@@ -128,7 +128,15 @@ class MqttSource(LiveSource):
         if is_small and not self._connection.window.is_limiting:
             now = time.monotonic()
             self._linger_until = now + (BUSY_LINGER_S if now < self._busy_until else LINGER_S)
-        return records
+        return self._with_backlog(records, self._connection.saturation.since)
+
+    def _with_backlog(self, records: Sequence[Record], saturated_since_s: float | None) -> Sequence[Record]:
+        """The protocol does not show the length of the broker's queue, only that it never empties."""
+        if saturated_since_s is None:
+            self.unread = {}
+            return records
+        self.unread = {ANY_DEVICE: Unread(BATCH_RECORDS_MAX, saturated_since_s)}
+        return self.as_queued(records, saturated_since_s)
 
     def _note_qos_0(self, connection: MqttConnection) -> None:
         if not self._session.get("unqueued"):
@@ -237,6 +245,7 @@ class MqttSource(LiveSource):
 
     def close(self) -> None:
         self.connection = Connection()
+        self.unread = {}
         if self._connection is not None:
             self._connection.close()
             self._connection = None

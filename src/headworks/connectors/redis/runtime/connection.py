@@ -54,11 +54,14 @@ class RedisConnection:
         return [self._error(result) if isinstance(result, Exception) else result for result in results]
 
     def pipeline(self, commands: Sequence[Command]) -> list[Any]:
-        """Run commands in one round trip. Any failure disconnects, so that no response is left unread."""
+        """Run commands in one round trip. Any failure disconnects, so that no response is left unread.
+
+        A command that needs an existing key returns None without it.
+        """
         try:
             connection = self._connection = self._connection or self._create()
             connection.send_packed_command(connection.pack_commands(commands))
-            return [connection.read_response() for _ in commands]
+            return [_response(connection) for _ in commands]
         except (exceptions.RedisError, OSError, ValueError) as error:
             self.close()
             raise self._error(error) from error
@@ -102,6 +105,15 @@ class RedisConnection:
         if isinstance(cause := error.__context__ or error, OSError):
             return unreachable(server, cause, self._address.options)
         return Unavailable(f"cannot use {server}: {text[:300]}")
+
+
+def _response(connection: Connection) -> Any:
+    try:
+        return connection.read_response()
+    except exceptions.ResponseError as error:
+        if str(error) == "no such key":
+            return None
+        raise
 
 
 def pairs(flat: Sequence[Any]) -> list[tuple[Any, Any]]:

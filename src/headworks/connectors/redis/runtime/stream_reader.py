@@ -12,16 +12,18 @@ from typing import Any
 from headworks.connectors.redis.runtime.bookmarks import Bookmark, Entry, EntryId, Page, StreamState
 from headworks.connectors.redis.runtime.connection import TIMEOUT_S, Command, RedisConnection, pairs
 from headworks.connectors.redis.runtime.entries import record_of
-from headworks.errors import Conflict, Denied, Error, Refused
+from headworks.errors import Conflict, Denied, Refused, Unavailable
 from headworks.model.stage.home import plain_location
 from headworks.model.stage.positions import Position
 from headworks.stage.interface import Backlog, Batch
+from headworks.stage.live_source import DELAYED_S, MARKED_OUTAGE_S_MIN, UNKNOWN_OUTAGE_S, with_queued_header
 from headworks.stage.positions.writer import Location
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record
 
 FIRST_PAGE_ENTRIES, PAGE_ENTRIES_MAX = 16, 1000
 PAGE_BYTES = 4 * 1024 * 1024  # the size of the next page is estimated from the current one
+INSPECTIONS_MAX = 20
 ID_PART_LIMIT = 1 << 64
 _LOCAL_HOST = re.compile(r"(localhost|127[.\d]+|\[::1\])(:\d+)?/\d+", re.IGNORECASE)
 
@@ -44,6 +46,8 @@ class StreamSource:
         self._server = ""
         self._has_append_only_file = True
         self._counted_loss = (-1, 0)  # an offset and the entries missing after it, which a retry finds again
+        self._drained_s: float | None = None  # when a read last reached the end of the stream, on the monotonic clock
+        self._behind_since_s: float | None = None  # the first read since then
         self.name = route.source.name
         self.lost = 0
 
@@ -82,6 +86,8 @@ class StreamSource:
         batch = self._next_batch(bookmark)
         if batch is None and (wait_ms := round(min(wait_s, TIMEOUT_S / 2) * 1000)):
             self._redis.call("XREAD", "COUNT", 1, "BLOCK", wait_ms, "STREAMS", self.name, str(bookmark.id))
+            if self._drained_s is not None:  # a new entry ends the wait at once
+                self._drained_s = min(time.monotonic(), self._drained_s + wait_ms / 1000)
             batch = self._next_batch(bookmark)
         return [] if batch is None else [batch]
 
@@ -94,7 +100,10 @@ class StreamSource:
         if not page.unread:
             return Backlog(0)
         count = min(page.stream.length, page.stream.added - page.bookmark.added)
-        return Backlog(max(1, count), _added_at_ms(page.unread[0]) / 1000)
+        behind_s = 0.0 if self._behind_since_s is None else time.monotonic() - self._behind_since_s
+        added_at_ms = page.unread[0].id.time_ms
+        since = added_at_ms / 1000 if added_at_ms else time.time() - behind_s
+        return Backlog(max(1, count), since, behind_s > DELAYED_S)
 
     def is_expiring(self, places: Mapping[int, Position]) -> bool:
         """See `Expiring`. The position is in the older half of a stream that is being trimmed."""
@@ -103,7 +112,7 @@ class StreamSource:
 
     def newest(self, count: int) -> list[Record]:
         entries = _entries(self._redis.call("XREVRANGE", self.name, "+", "-", "COUNT", count))
-        return [_record(entry, offset) for offset, entry in enumerate(reversed(entries))]
+        return [_record(entry, offset, waited_s=0.0) for offset, entry in enumerate(reversed(entries))]
 
     def keep(self, places: Mapping[int, Position]) -> None:
         """See `Source`. Only the target stores positions."""
@@ -119,14 +128,26 @@ class StreamSource:
         self._count_loss(page)
         bookmark = start.skipping(page.missing)._replace(server=self._server)
         records, positions = list[Record](), list[Position]()
+        waited_s = self._note_progress(page)
         for entry in page.unread:
-            records.append(_record(entry, bookmark.offset))
+            records.append(_record(entry, bookmark.offset, waited_s))
             bookmark = bookmark.after(entry)
             positions.append(bookmark.position)
         if page.unread:
             size_bytes = sum(len(part) for entry in page.unread for part in entry.fields)
             self._page_entries = max(1, min(PAGE_ENTRIES_MAX, PAGE_BYTES * len(records) // (size_bytes + 1)))
         return None if bookmark == start else Batch(0, records, positions, bookmark.position)
+
+    def _note_progress(self, page: Page) -> float:
+        """Returns for how long the entries of a page may have been waiting."""
+        now_s = time.monotonic()
+        waited_s = UNKNOWN_OUTAGE_S if self._drained_s is None else now_s - self._drained_s
+        if page.is_last:
+            self._drained_s = now_s
+            self._behind_since_s = None
+        elif self._behind_since_s is None:
+            self._behind_since_s = now_s
+        return waited_s
 
     def _count_loss(self, page: Page) -> None:
         offset, counted = self._counted_loss
@@ -184,36 +205,41 @@ class StreamSource:
         return self._inspect(("XRANGE", self.name, "+", "-"))[0]
 
     def _inspect(self, range_command: Command) -> tuple[StreamState, list[Entry]]:
-        """The state of the stream and a range of it, as of the same instant."""
-        commands = [("EXISTS", self.name), ("XINFO", "STREAM", self.name), range_command]
-        exists, info, entries = self._redis.transaction(commands)
-        if not exists:
-            return StreamState(), []
-        for result in (info, entries):
-            if isinstance(result, Error):
-                raise result
+        """The state of the stream and a range of it, as of the same instant.
+
+        An account that may only read cannot use MULTI. But Redis hardly ever interrupts a short pipeline.
+        """
+        info_command = ("XINFO", "STREAM", self.name)
+        for _ in range(INSPECTIONS_MAX):
+            before, entries, after = self._redis.pipeline([info_command, range_command, info_command])
+            if before == after:
+                return (self._state_in(after), _entries(entries)) if after else (StreamState(), [])
+        raise Unavailable(f"cannot read {self._route.source.shown}: the stream has changed during each request")
+
+    def _state_in(self, info: list[Any]) -> StreamState:
         facts = dict(pairs(info))
         if b"entries-added" not in facts:
             message = f"cannot read {self._route.source.shown}: the server does not count the entries of streams"
             raise Conflict(message, hint="use Redis 7 or later, or Valkey")
         first = facts[b"first-entry"]
-        stream = StreamState(
+        return StreamState(
             added=facts[b"entries-added"],
             length=facts[b"length"],
             first=EntryId.parse(first[0]) if first else None,
             last_generated=EntryId.parse(facts[b"last-generated-id"]),
             last_deleted=EntryId.parse(facts[b"max-deleted-entry-id"]),
         )
-        return stream, _entries(entries)
 
 
 def _entries(response: list[Any] | None) -> list[Entry]:
     return [Entry(EntryId.parse(entry_id), fields) for entry_id, fields in response or ()]
 
 
-def _added_at_ms(entry: Entry) -> int:
-    return entry.id.time_ms or round(time.time() * 1000)
-
-
-def _record(entry: Entry, offset: int) -> Record:
-    return record_of(pairs(entry.fields), _added_at_ms(entry), offset)
+def _record(entry: Entry, offset: int, waited_s: float) -> Record:
+    """An entry that has no time in its ID or its fields gets the time of reading."""
+    if added_at_ms := entry.id.time_ms:
+        return record_of(pairs(entry.fields), added_at_ms, offset)
+    now_ms = round(time.time() * 1000)
+    record = record_of(pairs(entry.fields), now_ms, offset)
+    is_late = record.timestamp_ms == now_ms and waited_s >= MARKED_OUTAGE_S_MIN
+    return record._replace(headers=with_queued_header(record.headers, waited_s)) if is_late else record

@@ -2,8 +2,8 @@
 
 A stage's `max_delay` is how long its records may wait before either of the first two counts. Record timestamps may be
 historical or wrong, so a backlog is late only if it has also been observed for that long. A blocked target counts as
-soon as either measure exceeds the limit, because the observation restarts with each system process. A live
-source measures the delay of its unread input itself, which by default counts at once.
+soon as either measure exceeds the limit, because the observation restarts with each system process. A source
+of device data measures the delay of its unread input itself, which by default counts at once.
 """
 
 from collections.abc import Iterator, Mapping
@@ -54,7 +54,7 @@ class StageConditions:
                     if is_rule and prefix == LATE:  # its `since` is when it first saw the unread records
                         left_s = RULE_BACKLOG_S - min(observed_s, now.wall - (report.since or now.wall))
                     elif report.is_input_delayed and not limit_s:
-                        left_s = 0.0
+                        left_s = report.batch_s - (now.wall - report.since)
                     else:
                         left_s = _tolerated_s(report, limit_s, observed_s, now.wall)
                     if left_s > 0:

@@ -1,1 +1,4 @@
-"""Sparkplug B: `messages.py` and `payloads.py` decode, `network.py` follows the nodes, and `source.py` listens."""
+"""Sparkplug B. `source.py` listens, and `network.py` follows the nodes.
+
+It gets their messages from `messages.py` and `payloads.py`, which decode, and from `ordering.py`.
+"""

@@ -12,6 +12,7 @@ from typing import Literal
 
 from headworks.connectors.mqtt.declaration import SPARKPLUG_ROOT
 from headworks.connectors.mqtt.runtime.sparkplug.messages import Malformed
+from headworks.connectors.mqtt.runtime.sparkplug.ordering import Message, ReorderBuffer
 from headworks.connectors.mqtt.runtime.sparkplug.payloads import (
     Leaf,
     Metric,
@@ -67,6 +68,7 @@ class Node:
     """`devices` includes the node itself."""
 
     path: str
+    order: ReorderBuffer
     devices: dict[str, Device] = field(default_factory=dict)
     session: int | None = None  # the `bdSeq` of its birth
     replaced_session: int | None = None  # an earlier one whose will is outstanding
@@ -95,7 +97,9 @@ class Node:
 class Network:
     """Times are Unix milliseconds on this machine's clock. `known` is the `inventory` of an earlier run."""
 
-    def __init__(self, known: Mapping[str, int] | None = None, now_ms: int = 0) -> None:
+    def __init__(self, known: Mapping[str, int] | None = None, now_ms: int = 0, *, reorder_ms: int = 0) -> None:
+        self._reorder_ms = reorder_ms
+        self.held_count = 0  # the messages that wait for earlier ones
         self.nodes = dict[str, Node]()
         self.clocks = ClockOffsets(None)
         self.incidents = dict[str, str]()  # by node, until they are reported
@@ -116,33 +120,39 @@ class Network:
             return []
         if levels[0] != SPARKPLUG_ROOT or _LEVELS.get(kind) != len(levels) or len(message.key or b"") > PATH_BYTES_MAX:
             return [malformed(message, "the topic is not one of Sparkplug B")]
-        records, problems = list[Record](), list[str]()
         try:
             node, device = self._find("/".join([levels[1], *levels[3:]]), message.timestamp_ms)
-            if RETAINED in message.headers:
-                raise Malformed("the broker has retained it, so it may be outdated")
-            if (payload := self._decoded(message, problems)) is None and kind != "NDEATH":
-                records += self._miss(node, message.timestamp_ms, may_be_birth=kind.endswith("BIRTH"))
-            else:
-                records += self._apply(kind, device, payload or Payload(None, []), message.timestamp_ms, problems)
-            node.heard_ms = message.timestamp_ms
         except Malformed as error:
-            problems.append(str(error))
-        if problems:
-            records.append(malformed(message, f"cannot use this Sparkplug message: {first_few(problems)}"))
+            return [_dead_letter(message, [str(error)])]
+        if RETAINED in message.headers:
+            return [_dead_letter(message, ["the broker has retained it, so it may be outdated"])]
+        held_before = len(node.order.held)
+        return self._apply_all(node, node.order.add(_decoded(message, kind, device.path)), held_before)
+
+    def release(self) -> list[Record]:
+        """Apply the held messages without waiting for the missing ones."""
+        records = list[Record]()
+        for node in self.nodes.values():
+            held_before = len(node.order.held)
+            records += self._apply_all(node, node.order.end_session(), held_before)
         return records
 
     def disconnect(self, at_ms: int) -> list[Record]:
         """The connection has ended, and births may be missed."""
+        held = self.release()
         for node in self.nodes.values():
             node.end_session()
         alive = [device for device in self._devices() if device.state != "dead"]
-        return [record for device in alive for record in self._end(device, "unborn", "BadNotConnected", at_ms)]
+        return held + [record for device in alive for record in self._end(device, "unborn", "BadNotConnected", at_ms)]
 
     def expire(self, now_ms: int) -> list[Record]:
-        """End the devices that a new session of their node lacks, and forget those that have long been gone."""
+        """End the waits for missing messages and births, and forget the devices that have long been gone."""
         records = list[Record]()
         for node in list(self.nodes.values()):
+            if held_before := len(node.order.held):
+                records += self._apply_all(node, node.order.expire(now_ms), held_before)
+            if node.order.held:
+                continue
             if node.presumed_dead_ms and now_ms - node.presumed_dead_ms > FORGOTTEN_MS:
                 records += self._end_node(node, None, node.presumed_dead_ms)
             for device in list(node.devices.values()):
@@ -179,7 +189,7 @@ class Network:
 
     def _find(self, path: str, now_ms: int) -> tuple[Node, Device]:
         node_path = _node_path(path)
-        node = self.nodes.get(node_path) or Node(node_path)
+        node = self.nodes.get(node_path) or Node(node_path, ReorderBuffer(self._reorder_ms))
         missing = [name for name in dict.fromkeys((node_path, path)) if name not in node.devices]
         if self._device_count + len(missing) > DEVICES_MAX:
             raise Malformed(f"the stage has more than {DEVICES_MAX:,} nodes and devices")
@@ -188,15 +198,19 @@ class Network:
         self.nodes[node_path] = node
         return node, node.devices[path]
 
-    @staticmethod
-    def _decoded(message: Record, problems: list[str]) -> Payload | None:
-        try:
-            if reason := dict(message.headers).get(MALFORMED):
-                raise Malformed(reason.decode())
-            return decode_payload(message.value or b"")
-        except Malformed as error:
-            problems.append(str(error))
-            return None
+    def _apply_all(self, node: Node, messages: list[Message], held_before: int) -> list[Record]:
+        self.held_count += len(node.order.held) - held_before
+        records = list[Record]()
+        for received, kind, path, payload, problem in messages:
+            problems, arrival_ms = [problem] if problem else [], received.timestamp_ms
+            if payload is None and kind != "NDEATH":
+                records += self._miss(node, arrival_ms, may_be_birth=kind.endswith("BIRTH"))
+            else:
+                records += self._apply(kind, node.devices[path], payload or Payload(None, []), arrival_ms, problems)
+            node.heard_ms = arrival_ms
+            if problems:
+                records.append(_dead_letter(received, problems))
+        return records
 
     # --- sessions
 
@@ -381,6 +395,19 @@ class Network:
             return signal.overtaken(value, status, time_ms, now_ms, leaf.time_ms)
         record = signal.changed(value, status, time_ms, now_ms, leaf.time_ms)
         return [record._replace(headers=(*record.headers, WRONG_CLOCK)) if has_wrong_clock else record]
+
+
+def _decoded(received: Record, kind: str, path: str) -> Message:
+    if reason := dict(received.headers).get(MALFORMED):
+        return Message(received, kind, path, None, reason.decode())
+    try:
+        return Message(received, kind, path, decode_payload(received.value or b""))
+    except Malformed as error:
+        return Message(received, kind, path, None, str(error))
+
+
+def _dead_letter(received: Record, problems: list[str]) -> Record:
+    return malformed(received, f"cannot use this Sparkplug message: {first_few(problems)}")
 
 
 def _presumed_dead(node: Node, now_ms: int) -> list[Record]:

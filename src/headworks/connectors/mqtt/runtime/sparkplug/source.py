@@ -15,7 +15,7 @@ import msgspec
 from paho.mqtt.client import topic_matches_sub
 
 from headworks.connector_api.discovery import Discovery, DiscoveryRequest, FoundDevice
-from headworks.connectors.mqtt.declaration import SPARKPLUG_ROOT, filters_in
+from headworks.connectors.mqtt.declaration import SPARKPLUG_ROOT, filters_in, reorder_timeout_ms
 from headworks.connectors.mqtt.runtime.connection import MqttConnection, new_client_id
 from headworks.connectors.mqtt.runtime.sparkplug.network import Network
 from headworks.connectors.mqtt.runtime.sparkplug.payloads import rebirth_request
@@ -27,7 +27,7 @@ from headworks.model.stage.specs import Address
 from headworks.records.event_order import HISTORICAL
 from headworks.stage import incidents, memory
 from headworks.stage.interface import Preview
-from headworks.stage.live_source import MALFORMED, Connection, LiveSource
+from headworks.stage.live_source import ANY_DEVICE, BATCH_RECORDS_MAX, MALFORMED, Connection, LiveSource, Unread
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record
 
@@ -70,6 +70,15 @@ class Listener:
         self._may_request = address.options.get("rebirth") == "true"
         self.connected_s = 0.0
         self.faults = dict[str, DeviceFault]()  # is replaced, so another thread may read it
+
+    @property
+    def unread(self) -> Unread | None:
+        """The messages in the broker's queue, or else those that wait for a missing one."""
+        if self._connection is None:
+            return None
+        if (since_s := self._connection.saturation.since) is not None:
+            return Unread(BATCH_RECORDS_MAX, since_s)
+        return Unread(self.network.held_count, time.monotonic()) if self.network.held_count else None
 
     def receive(self, wait_s: float) -> list[Record]:
         """Wait for up to this time."""
@@ -153,6 +162,18 @@ class SparkplugSource(LiveSource):
     def time_warning(self) -> str:
         return str(self._listener.network.clocks) if self._listener else ""
 
+    @property
+    def is_holding(self) -> bool:
+        return super().is_holding or self._must_release
+
+    @property
+    def _must_release(self) -> bool:
+        """Whether the stage stops while messages wait for a missing one."""
+        return self._stopping.is_set() and self._listener is not None and self._listener.network.held_count > 0
+
+    def batch_due_at(self) -> float:
+        return inf if self._must_release else super().batch_due_at()
+
     def status(self) -> SourceStatus:
         listener = self._listener
         return SourceStatus(
@@ -165,12 +186,14 @@ class SparkplugSource(LiveSource):
 
     def receive(self, wait_s: float) -> Sequence[Record]:
         if self._listener is None:
-            network = Network(self._remembered(), _now_ms())
+            network = Network(self._remembered(), _now_ms(), reorder_ms=reorder_timeout_ms(self.address))
             self._listener = Listener(self.address, network, self.address.options.get("client_id", ""))
         try:
-            records = self._listener.receive(wait_s)
+            records = self._listener.network.release() if self._must_release else self._listener.receive(wait_s)
         finally:
             self.connection = Connection(self._listener.connected_s)
+            unread = self._listener.unread
+            self.unread = {ANY_DEVICE: unread} if unread else {}
         while self._listener.network.incidents:
             path, text = self._listener.network.incidents.popitem()
             incidents.report(text, key=f"clock:{path}")
@@ -207,7 +230,7 @@ class SparkplugSource(LiveSource):
 def sample(address: Address, wait_s: float) -> Preview:
     """The latest current reading of each metric within this time, in a temporary session."""
     latest, problem = dict[bytes | None, Record](), ""
-    with closing(Listener(address, Network())) as listener:
+    with closing(Listener(address, Network(reorder_ms=reorder_timeout_ms(address)))) as listener:
         deadline = time.monotonic() + wait_s
         while (left_s := deadline - time.monotonic()) > 0:
             for record in listener.receive(left_s):

@@ -1,0 +1,128 @@
+"""Puts the messages of one node in the order of their sequence numbers, and drops repeats. Pure.
+
+MQTT keeps the order only within a topic, so a clustered broker may swap the messages of a node. The specification (3.0,
+chapter 5) therefore lets a host wait for a missing number until its reorder timeout. After that, the held messages are
+passed on with their gap, and `network.py` treats it as a loss.
+"""
+
+from collections import deque
+from typing import NamedTuple
+
+from headworks.connectors.mqtt.runtime.sparkplug.payloads import Payload
+from headworks.streams.log.record_batch import Record
+
+NUMBERS = 256
+HELD_MAX = 100  # less than half of the numbers, so that they cannot wrap around meanwhile
+RECENT_MAX = 32  # messages whose repeat is recognized
+
+
+class Message(NamedTuple):
+    """`path` is that of its node or device. Without a `payload`, `problem` is the reason why it cannot be decoded."""
+
+    received: Record
+    kind: str
+    path: str
+    payload: Payload | None
+    problem: str = ""
+
+    @property
+    def sequence(self) -> int | None:
+        return self.payload.sequence if self.payload else None
+
+    @property
+    def sent_ms(self) -> int:
+        """On the node's clock; 0 if it is unknown."""
+        return self.payload.time_ms or 0 if self.payload else 0
+
+
+class ReorderBuffer:
+    """Methods return the messages that can be applied now, in order. Times are those of arrival."""
+
+    def __init__(self, timeout_ms: int) -> None:
+        self.held = list[Message]()  # in the order of arrival
+        self._timeout_ms = timeout_ms
+        self._expected: int | None = None  # None until the session has a message
+        self._recent = deque[int](maxlen=RECENT_MAX)  # the hashes of the session's messages
+        self._born_ms = 0
+        self._sent_ms = 0  # of the last message that was passed on
+
+    def add(self, message: Message) -> list[Message]:
+        """Take the node's next message."""
+        sequence = message.sequence
+        if not self._timeout_ms:
+            return [message]
+        if message.kind == "NDEATH":
+            return [*self.end_session(), message]
+        if message.kind == "NBIRTH" and message.payload:
+            return self._begin_session(message)
+        if sequence is None:
+            return [*self.release(), message]
+        if (fingerprint := _fingerprint(message)) in self._recent:
+            return []
+        self._recent.append(fingerprint)
+        if sequence == self._expected and not self.held:
+            return [self._passed(message)]
+        self.held.append(message)
+        return self.release() if len(self.held) > HELD_MAX else self._take_consecutive()
+
+    def expire(self, now_ms: int) -> list[Message]:
+        """Stop waiting once the timeout has passed, or the clock has been set back."""
+        is_due = self.held and abs(now_ms - self.held[0].received.timestamp_ms) >= self._timeout_ms
+        return self.release() if is_due else []
+
+    def release(self) -> list[Message]:
+        """Stop waiting for the missing messages."""
+        held, self.held = self.held, []
+        first = held[0].sequence or 0 if held else 0
+        return [self._passed(message) for message in sorted(held, key=lambda item: _distance(first, item))]
+
+    def end_session(self) -> list[Message]:
+        """The node has died, or the connection has ended."""
+        released = self.release()
+        self._expected = None
+        self._recent.clear()
+        return released
+
+    def _begin_session(self, birth: Message) -> list[Message]:
+        """A node without a working clock repeats its birth exactly when it restarts, but not within the timeout."""
+        arrival_ms = birth.received.timestamp_ms
+        if _fingerprint(birth) in self._recent and abs(arrival_ms - self._born_ms) < self._timeout_ms:
+            return []
+        early = [message for message in self.held if self._has_overtaken(message, birth)]
+        self.held = [message for message in self.held if not self._has_overtaken(message, birth)]
+        of_previous_session = self.end_session()
+        self._born_ms = arrival_ms
+        self._recent.extend(map(_fingerprint, (birth, *early)))
+        self.held = early
+        return [*of_previous_session, self._passed(birth), *self._take_consecutive()]
+
+    def _has_overtaken(self, message: Message, birth: Message) -> bool:
+        """Each session has its own aliases, so only a clock that advances may assign a message to a later birth."""
+        if birth.sent_ms <= self._sent_ms:
+            return False
+        return message.sent_ms > birth.sent_ms or (message.sent_ms == birth.sent_ms and message.kind == "DBIRTH")
+
+    def _take_consecutive(self) -> list[Message]:
+        """After a number from the past, a birth is missing, and the expected number may be of its session."""
+        expected = self._expected
+        if expected is None or any(_distance(expected, message) < 0 for message in self.held):
+            return []
+        passed = list[Message]()
+        while following := next((item for item in self.held if item.sequence == self._expected), None):
+            self.held.remove(following)
+            passed.append(self._passed(following))
+        return passed
+
+    def _passed(self, message: Message) -> Message:
+        self._expected = ((message.sequence or 0) + 1) % NUMBERS
+        self._sent_ms = message.sent_ms
+        return message
+
+
+def _fingerprint(message: Message) -> int:
+    return hash((message.received.key, message.received.value))
+
+
+def _distance(sequence: int, message: Message) -> int:
+    """By how many numbers a message follows this one. Negative if it precedes it."""
+    return ((message.sequence or 0) - sequence + NUMBERS // 2) % NUMBERS - NUMBERS // 2
