@@ -11,6 +11,10 @@
     proxy ─ shop/journal (stateful) ─ file
     MQTT ─ field/sensors ─ buffer ─ field/uplink ─ readings ─ archive ─ table readings
     OPC UA ─ plc ─ samples
+    Sparkplug ─ gateway ─ metrics
+    TCP ─ scale ─ weights
+    CSV file ─ logger ─ rows
+    Redis stream ─ queue ─ entries
     two Modbus devices ─ meters ─ power ─ dashboard
 
 The app `field` runs on the edge node, with an alert rule.
@@ -29,6 +33,7 @@ ALERT_AFTER_S, TICK_S = 3, 5
 LOG_RUN = 'echo "$HEADWORKS_APP/$HEADWORKS_UNIT $HEADWORKS_NOMINAL_AT" >> {}'
 MANUAL = "manual"  # the argument with which the operator runs a task, so that the run is not logged
 SAMPLE_NODE = "ns=2;s=Sample"
+STREAM = "plant"
 NEVER = "36500d"  # restic does not see the fake clock, so only an operation makes off-site backups
 
 Yaml = dict[str, Any]
@@ -41,9 +46,11 @@ class Settings:
     outside: Path  # a directory that neither power cuts nor full disks affect
     receiver_url: str
     mqtt_url: str
+    redis_url: str
     webhook_port: int = field(default_factory=free_port)
     shop_port: int = field(default_factory=free_port)
     opcua_port: int = field(default_factory=free_port)
+    instrument_port: int = field(default_factory=free_port)
     database_port: int = field(default_factory=free_port)
     modbus_ports: list[int] = field(default_factory=list)
     edits: int = 0
@@ -69,6 +76,10 @@ class Settings:
     @property
     def mail_log(self) -> Path:
         return self.outside / "mails"
+
+    @property
+    def logger_file(self) -> Path:
+        return self.outside / "logger.csv"
 
     @property
     def journal(self) -> Path:
@@ -105,6 +116,8 @@ def platform(settings: Settings) -> Yaml:
             "payloads": {"retention": "forever"},
             "linked": {"retention": "forever"},
             "invoices": {"retention": "forever"},
+            "rows": {"retention": "forever"},
+            "entries": {"retention": "forever"},
         },
         "dashboards": {"power": {"topic": "power", "panels": [{"trend": "watts"}]}},
         "services": {"db": {"use": "postgresql", "vars": {"port": settings.database_port, "shared_buffers": "16MB"}}},
@@ -137,24 +150,44 @@ def platform(settings: Settings) -> Yaml:
             "lake": {"from": "orders", "to": "parquet:lake/?every=1s&merge=daily"},
             "recent": {"from": "orders", "to": "parquet:recent/?every=1s&merge=daily&retention=15d"},
             "publish": {"from": "orders", "to": f"{settings.mqtt_url}/orders?payload=id"},
-            "meters": {
-                "from": "modbus://*/1?every=5s",
-                "hosts": [f"meter-{number}=127.0.0.1:{port}" for number, port in enumerate(settings.modbus_ports)],
-                "fields": {"watts": "holding 0 uint16"},
-                "to": "power",
-            },
-            "plc": {
-                "from": f"opc.tcp://127.0.0.1:{settings.opcua_port}",
-                "fields": {"sample": SAMPLE_NODE},
-                "sql": "select text->>'id' as id from records where text != ''",
-                "to": "samples",
-            },
+            **_device_stages(settings),
         },
         "tasks": {
             "tick": _task(settings, {"every": f"{TICK_S}s"}),
             "daily": _task(settings, {"cron": "0 0 * * *", "missed": "all"}),
             "billing": _task(settings, {"cron": "0 0 1 * *"}, "exec python billing.py"),
         },
+    }
+
+
+def _device_stages(settings: Settings) -> Yaml:
+    from_text = "select text->>'id' as id from records where text != ''"
+    on_arrival = "select id, time as time from records"  # accepts late arrivals
+    return {
+        "meters": {
+            "from": "modbus://*/1?every=5s",
+            "hosts": [f"meter-{number}=127.0.0.1:{port}" for number, port in enumerate(settings.modbus_ports)],
+            "fields": {"watts": "holding 0 uint16"},
+            "to": "power",
+        },
+        "plc": {
+            "from": f"opc.tcp://127.0.0.1:{settings.opcua_port}",
+            "fields": {"sample": SAMPLE_NODE},
+            "sql": from_text,
+            "to": "samples",
+        },
+        "gateway": {
+            "from": f"{settings.mqtt_url}/spBv1.0/#?format=sparkplug&rebirth=true",
+            "sql": from_text,
+            "to": "metrics",
+        },
+        "scale": {
+            "from": f"tcp://127.0.0.1:{settings.instrument_port}?columns=id",
+            "sql": on_arrival,
+            "to": "weights",
+        },
+        "logger": {"from": f"file:{settings.logger_file}?columns=id", "sql": on_arrival, "to": "rows"},
+        "queue": {"from": f"{settings.redis_url}?stream={STREAM}", "to": "entries"},
     }
 
 

@@ -16,7 +16,7 @@ from confluent_kafka.admin import AdminClient
 
 from support.endurance import archives
 from support.endurance.checker import Copy, DeadLetter, Guarantee, Run
-from support.endurance.configuration import EDGE, SERVER
+from support.endurance.configuration import EDGE, SERVER, STREAM
 from support.endurance.world import World
 
 INTERVAL_S, REQUEST_S = 0.4, 5.0
@@ -26,6 +26,15 @@ MARKER = "marker-"  # the records that programs/billing.py writes for itself
 def request(port: int, path: str = "/", body: bytes | None = None) -> bytes:
     with build_opener(ProxyHandler({})).open(f"http://127.0.0.1:{port}{path}", body, REQUEST_S) as response:
         return bytes(response.read())
+
+
+def _id_in(record: bytes) -> bytes:
+    return str(json.loads(record)["id"]).encode()
+
+
+def _log(world: World, record: bytes) -> None:
+    with world.settings.logger_file.open("ab") as file:
+        file.write(_id_in(record) + b"\n")
 
 
 # Each source sends a record once, and returns only if it was acknowledged.
@@ -39,6 +48,10 @@ SOURCES: dict[str, Callable[[World, bytes], object]] = {
     "plc": lambda world, record: world.sample.write_data_value(
         ua.DataValue(ua.Variant.from_python(record.decode()), SourceTimestamp=datetime.fromtimestamp(world.now(), UTC))
     ),
+    "sparkplug": lambda world, record: world.sparkplug.send(record),
+    "scale": lambda world, record: world.instrument.send(_id_in(record)),
+    "logger": _log,
+    "redis": lambda world, record: world.redis.xadd(STREAM, {"id": _id_in(record)}, f"{world.now() * 1000:.0f}-*"),
 }
 
 
@@ -111,6 +124,20 @@ ROUTES = {
         lambda world: _topic(world, SERVER, "samples"),
         Guarantee(readers=("main/plc",), exactly_once=False, is_sampled=True),
     ),
+    "sparkplug": Route(
+        ("sparkplug",),
+        (),
+        lambda world: _topic(world, SERVER, "metrics"),
+        Guarantee(readers=("main/gateway",), exactly_once=False, is_sampled=True),
+    ),
+    "tcp": Route(
+        ("scale",),
+        (),
+        lambda world: _topic(world, SERVER, "weights"),
+        Guarantee(readers=("main/scale",), is_sampled=True),
+    ),
+    "file": Route(("logger",), (), lambda world: _topic(world, SERVER, "rows"), Guarantee(readers=("main/logger",))),
+    "redis": Route(("redis",), (), lambda world: _topic(world, SERVER, "entries"), Guarantee(readers=("main/queue",))),
     "consumer": Route(
         ORDERS,
         IN_ORDERS,

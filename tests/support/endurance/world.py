@@ -6,7 +6,7 @@ import shutil
 import subprocess
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 import yaml
+from redis import Redis
 
 from headworks.client import Client
 from support import freezing
@@ -21,6 +22,7 @@ from support.cli import Done
 from support.debian_programs import unpacked
 from support.endurance import configuration, outside
 from support.endurance.configuration import EDGE, PROGRAMS, SERVER, Settings
+from support.endurance.field_devices import Instrument, SparkplugNode
 from support.endurance.trace import Trace
 from support.fake_clock import DAY
 from support.modbus_fleet import modbus_fleet
@@ -28,6 +30,7 @@ from support.mosquitto import Mosquitto, mosquitto
 from support.opcua import add_variable, opcua_server, use_clock
 from support.ports import free_port
 from support.power_cuts import Machine, machine
+from support.redis import redis_server
 from support.tunnels import with_openssh
 from support.waiting import TIMEOUT_S
 
@@ -49,6 +52,9 @@ class World:
     started_at: float
     published: list[tuple[str, bytes]]  # by the MQTT target
     sample: Any  # an OPC UA variable
+    redis: Redis = field(init=False)
+    instrument: Instrument = field(init=False)
+    sparkplug: SparkplugNode = field(init=False)
     wrong_clocks: set[str] = field(default_factory=set)
     shop_releases: list[str] = field(default_factory=list)  # the last one is current
     deployments: int = 0
@@ -165,15 +171,18 @@ def running_world(trace: Trace, directory: Path, started_at: float) -> Iterator[
         (programs := machines[SERVER].root / "bin").mkdir()
         shutil.copy(unpacked("nginx") / "usr/sbin/nginx", programs)
         patch.setenv("PATH", str(programs), prepend=":")
-        settings, published = (
-            Settings(directory, receiver.url, mqtt.url),
-            stack.enter_context(mqtt.subscribed("orders")),
-        )
+        redis_port = stack.enter_context(redis_server("--requirepass", "")).port
+        settings = Settings(directory, receiver.url, mqtt.url, f"redis://127.0.0.1:{redis_port}/0")
+        settings.logger_file.touch()
+        published = stack.enter_context(mqtt.subscribed("orders"))
         settings.modbus_ports = stack.enter_context(modbus_fleet(2)).ports
         plc = stack.enter_context(opcua_server(settings.opcua_port, lambda server: server.disable_clock()))
         sample = add_variable(plc.nodes.objects, configuration.SAMPLE_NODE, "Sample", "")
         world = World(trace, machines, receiver, uplink, mqtt, settings, started_at, published, sample)
         use_clock(plc, world.now)
+        world.redis = stack.enter_context(Redis.from_url(settings.redis_url))
+        world.instrument = stack.enter_context(closing(Instrument(settings.instrument_port)))
+        world.sparkplug = stack.enter_context(closing(SparkplugNode(mqtt.port, world.now)))
         try:
             _install(world)
             yield world
