@@ -12,7 +12,7 @@ from typing import Literal
 
 from headworks.connectors.mqtt.declaration import SPARKPLUG_ROOT
 from headworks.connectors.mqtt.runtime.sparkplug.messages import Malformed
-from headworks.connectors.mqtt.runtime.sparkplug.ordering import Message, ReorderBuffer
+from headworks.connectors.mqtt.runtime.sparkplug.ordering import NodeMessage, ReorderBuffer
 from headworks.connectors.mqtt.runtime.sparkplug.payloads import (
     Leaf,
     Metric,
@@ -198,7 +198,7 @@ class Network:
         self.nodes[node_path] = node
         return node, node.devices[path]
 
-    def _apply_all(self, node: Node, messages: list[Message], held_before: int) -> list[Record]:
+    def _apply_all(self, node: Node, messages: list[NodeMessage], held_before: int) -> list[Record]:
         self.held_count += len(node.order.held) - held_before
         records = list[Record]()
         for received, kind, path, payload, problem in messages:
@@ -397,13 +397,13 @@ class Network:
         return [record._replace(headers=(*record.headers, WRONG_CLOCK)) if has_wrong_clock else record]
 
 
-def _decoded(received: Record, kind: str, path: str) -> Message:
+def _decoded(received: Record, kind: str, path: str) -> NodeMessage:
     if reason := dict(received.headers).get(MALFORMED):
-        return Message(received, kind, path, None, reason.decode())
+        return NodeMessage(received, kind, path, None, reason.decode())
     try:
-        return Message(received, kind, path, decode_payload(received.value or b""))
+        return NodeMessage(received, kind, path, decode_payload(received.value or b""))
     except Malformed as error:
-        return Message(received, kind, path, None, str(error))
+        return NodeMessage(received, kind, path, None, str(error))
 
 
 def _dead_letter(received: Record, problems: list[str]) -> Record:

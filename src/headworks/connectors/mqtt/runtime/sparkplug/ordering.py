@@ -16,7 +16,7 @@ HELD_MAX = 100  # less than half of the numbers, so that they cannot wrap around
 RECENT_MAX = 32  # messages whose repeat is recognized
 
 
-class Message(NamedTuple):
+class NodeMessage(NamedTuple):
     """`path` is that of its node or device. Without a `payload`, `problem` is the reason why it cannot be decoded."""
 
     received: Record
@@ -39,14 +39,14 @@ class ReorderBuffer:
     """Methods return the messages that can be applied now, in order. Times are those of arrival."""
 
     def __init__(self, timeout_ms: int) -> None:
-        self.held = list[Message]()  # in the order of arrival
+        self.held = list[NodeMessage]()  # in the order of arrival
         self._timeout_ms = timeout_ms
         self._expected: int | None = None  # None until the session has a message
         self._recent = deque[int](maxlen=RECENT_MAX)  # the hashes of the session's messages
         self._born_ms = 0
         self._sent_ms = 0  # of the last message that was passed on
 
-    def add(self, message: Message) -> list[Message]:
+    def add(self, message: NodeMessage) -> list[NodeMessage]:
         """Take the node's next message."""
         sequence = message.sequence
         if not self._timeout_ms:
@@ -65,25 +65,25 @@ class ReorderBuffer:
         self.held.append(message)
         return self.release() if len(self.held) > HELD_MAX else self._take_consecutive()
 
-    def expire(self, now_ms: int) -> list[Message]:
+    def expire(self, now_ms: int) -> list[NodeMessage]:
         """Stop waiting once the timeout has passed, or the clock has been set back."""
         is_due = self.held and abs(now_ms - self.held[0].received.timestamp_ms) >= self._timeout_ms
         return self.release() if is_due else []
 
-    def release(self) -> list[Message]:
+    def release(self) -> list[NodeMessage]:
         """Stop waiting for the missing messages."""
         held, self.held = self.held, []
         first = held[0].sequence or 0 if held else 0
         return [self._passed(message) for message in sorted(held, key=lambda item: _distance(first, item))]
 
-    def end_session(self) -> list[Message]:
+    def end_session(self) -> list[NodeMessage]:
         """The node has died, or the connection has ended."""
         released = self.release()
         self._expected = None
         self._recent.clear()
         return released
 
-    def _begin_session(self, birth: Message) -> list[Message]:
+    def _begin_session(self, birth: NodeMessage) -> list[NodeMessage]:
         """A node without a working clock repeats its birth exactly when it restarts, but not within the timeout."""
         arrival_ms = birth.received.timestamp_ms
         if _fingerprint(birth) in self._recent and abs(arrival_ms - self._born_ms) < self._timeout_ms:
@@ -96,33 +96,33 @@ class ReorderBuffer:
         self.held = early
         return [*of_previous_session, self._passed(birth), *self._take_consecutive()]
 
-    def _has_overtaken(self, message: Message, birth: Message) -> bool:
+    def _has_overtaken(self, message: NodeMessage, birth: NodeMessage) -> bool:
         """Each session has its own aliases, so only a clock that advances may assign a message to a later birth."""
         if birth.sent_ms <= self._sent_ms:
             return False
         return message.sent_ms > birth.sent_ms or (message.sent_ms == birth.sent_ms and message.kind == "DBIRTH")
 
-    def _take_consecutive(self) -> list[Message]:
+    def _take_consecutive(self) -> list[NodeMessage]:
         """After a number from the past, a birth is missing, and the expected number may be of its session."""
         expected = self._expected
         if expected is None or any(_distance(expected, message) < 0 for message in self.held):
             return []
-        passed = list[Message]()
+        passed = list[NodeMessage]()
         while following := next((item for item in self.held if item.sequence == self._expected), None):
             self.held.remove(following)
             passed.append(self._passed(following))
         return passed
 
-    def _passed(self, message: Message) -> Message:
+    def _passed(self, message: NodeMessage) -> NodeMessage:
         self._expected = ((message.sequence or 0) + 1) % NUMBERS
         self._sent_ms = message.sent_ms
         return message
 
 
-def _fingerprint(message: Message) -> int:
+def _fingerprint(message: NodeMessage) -> int:
     return hash((message.received.key, message.received.value))
 
 
-def _distance(sequence: int, message: Message) -> int:
+def _distance(sequence: int, message: NodeMessage) -> int:
     """By how many numbers a message follows this one. Negative if it precedes it."""
     return ((message.sequence or 0) - sequence + NUMBERS // 2) % NUMBERS - NUMBERS // 2
