@@ -59,7 +59,8 @@ def read_rows(
     def read(*, is_dated: bool) -> tuple[Rows, Findings, ListDates]:
         now_ms = round(time.time() * 1000) if only_current else None
         list_dates = ListDates(parse_zone(declared.zone), now_ms, string_column, is_dated)
-        findings = Findings(address.place, "row" if address.kind == "xlsx" else "line")
+        noun = "row" if address.kind == "xlsx" else "line"
+        findings = Findings(address.place, noun, is_registered=declared.context.report.is_registered)
         rows = read_list(content, address, list_format, findings, list_dates)
         return rows and validate(rows, findings), findings, list_dates
 

@@ -31,11 +31,15 @@ class Finding(NamedTuple):
 
 
 class Findings:
-    """The findings in the file `source`, whose rows are called `noun`."""
+    """The findings in the file `source`, whose rows are called `noun`.
 
-    def __init__(self, source: str, noun: str = "line") -> None:
+    The file `is_registered` if it belongs to a release that was accepted earlier.
+    """
+
+    def __init__(self, source: str, noun: str = "line", *, is_registered: bool = False) -> None:
         self.source = source
         self.noun = noun
+        self.is_registered = is_registered
         self._lines: dict[Finding, set[int]] = {}
 
     @property

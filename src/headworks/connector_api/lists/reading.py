@@ -25,6 +25,8 @@ from headworks.tabular.layout import STRUCK, CsvRow, Sheet
 from headworks.tabular.tables import csv_options, with_address_options
 
 SKIPPED_RANGES_MAX = 200
+TAG_CELLS_MIN = 3  # a row above the header with fewer is a note, such as `Baud rate,9600`
+_ADDRESS = re.compile(r"(?i)(%?[a-z]{1,3}|0x)?[0-9][0-9a-fx]*([-~.:][a-z]*[0-9][0-9a-fx]*)*h?")
 _ERROR_VALUE = re.compile(r"#(N/[ABD]|NV|Н/Д|SAKNAS|GETTING_DATA|[¡¿]?[\w/]+[!?]|##+)|Err:\d{3}", re.IGNORECASE)
 _PLACEHOLDER = re.compile(r"[-–—/\\]+|n/?a|none", re.IGNORECASE)
 _RESERVED = re.compile(r"\W*(reserved|reserviert|spare|unused|not used)[\W\d]*", re.IGNORECASE)
@@ -110,8 +112,9 @@ def _read_table(
     if isinstance(list_format, TagsFormat):
         table.unused_cells = {title: {row.line: row.cells[positions[title]] for row in rows} for title in unmapped}
         unmapped = select_device(table, list_format)
+        _warn_of_rows_above(table, sheet, positions)
     if len(table.rows) > TAGS_MAX:
-        raise Refused(f"it has more than {TAGS_MAX:,} rows", hint="use several stages, each with `only` or `skip`")
+        raise Refused(f"it has more than {TAGS_MAX:,} entries", hint="use several stages, each with `only` or `skip`")
     if list_format.keeps_other_columns:
         _add_other_columns(table, list_format, positions, [row for row in rows if row.line in table.rows])
     else:
@@ -288,22 +291,47 @@ def _line_ranges(text: str) -> list[range]:
 
 
 def _is_filler(table: ListTable, list_format: ListFormat, row: CsvRow, cells: Mapping[str, str]) -> bool:
-    """Whether a row of tags is reserved or a heading. A heading looks like an unfinished row, so it is reported."""
+    """Whether a row of tags is reserved or a heading. Either could be a mistake, so it is reported."""
     if not isinstance(list_format, TagsFormat):
         return False
-    if sum(map(bool, row.cells)) == 1:
-        table.findings.warn(
-            "rows with a single cell are skipped as headings", "to confirm, list them in `skip`", row.line
-        )
+    findings = table.findings
+    is_heading = sum(map(bool, row.cells)) == 1
+    if is_heading and (findings.is_registered or not _has_address(cells)):
+        findings.warn("rows with a single cell are skipped as headings", CONFIRM_HINT, row.line)
         return True
     if list_format.has_free_names or (table.is_native and cells.get("type")):
         return False
-    is_unnamed = not cells["name"] and cells.get("type") == "" and not table.is_native
-    is_reserved = bool(_RESERVED.fullmatch(cells["name"]))
-    if is_reserved and cells.get("type") and "table" not in list_format.columns:  # register maps also type their gaps
-        hint = f"write those that you need into `fields`; {CONFIRM_HINT}"
-        table.findings.warn("tags are skipped because they are named Spare or Reserved", hint, row.line)
-    return is_unnamed or is_reserved
+    if _RESERVED.fullmatch(cells["name"]):
+        hint = f"rename those that you need; {CONFIRM_HINT}"
+        findings.warn("tags are skipped because they are named Spare or Reserved", hint, row.line)
+        return True
+    if cells["name"] or cells.get("type") != "" or table.is_native:
+        return False
+    has_address = bool(cells.get("address") or cells.get("hex_address"))
+    if has_address and not findings.is_registered:
+        return False
+    if has_address:  # a release keeps the tags with which it was accepted
+        findings.warn("tags are skipped because they have neither name nor type", "name them, and deploy", row.line)
+    return True
+
+
+def _has_address(cells: Mapping[str, str]) -> bool:
+    """Headings and notes also stand in the column of addresses."""
+    return any(_ADDRESS.fullmatch(cells.get(setting, "")) for setting in ("address", "hex_address"))
+
+
+def _warn_of_rows_above(table: ListTable, sheet: Sheet, positions: Mapping[str, int]) -> None:
+    """An earlier table may have titles that are not known, or none."""
+    if table.options.keys() & {"header_line", "data_line"}:
+        return
+    skipped = _line_ranges(table.options.get("skip", ""))
+    columns = {setting: positions[title] for setting, title in table.titles.items()}
+    for row in sheet.preamble:
+        cells = {setting: row.cells[index].strip() for setting, index in columns.items() if index < len(row.cells)}
+        is_tag = _has_address(cells) and sum(map(bool, cells.values())) >= min(len(columns), TAG_CELLS_MIN)
+        if is_tag and not any(row.line in lines for lines in skipped):
+            hint = f"move tags below the header; {CONFIRM_HINT}"
+            table.findings.warn("rows above the header are skipped", hint, row.line)
 
 
 def _has_error_values(table: ListTable, line: int, cells: Mapping[str, str]) -> bool:

@@ -30,6 +30,10 @@ COLUMNS_MAX = 50
 CELL_CHARS_MAX = 5000
 
 
+class TooLong(Refused):
+    """A list has more than `ROWS_MAX` rows besides its header."""
+
+
 def read_sheet(content: bytes, address: Address, known: Collection[str], usual_sheets: Sequence[str] = ()) -> Sheet:
     """`known` has the keys of the expected titles. Raises Refused."""
     options = csv_options(address.options)
@@ -39,8 +43,6 @@ def read_sheet(content: bytes, address: Address, known: Collection[str], usual_s
     else:
         name = ""
         delimiter, rows = _csv_rows(content, options, known)
-    if len(rows) > ROWS_MAX:
-        raise Refused(f"it has more than {TAGS_MAX:,} rows", hint="use several stages")
     score, header = _find_header(rows, options, known)
     if header is None:
         raise Refused(f"it has no line {options.header_line}" if options.header_line else "it is empty")
@@ -49,10 +51,12 @@ def read_sheet(content: bytes, address: Address, known: Collection[str], usual_s
         raise Refused("it has no header with known titles", hint=hint)
     titles = options.columns.split(",") if options.columns else header.cells[: header.width]
     if len(titles) > COLUMNS_MAX:
-        raise Refused(f"it has more than {COLUMNS_MAX} columns")
+        raise Refused(f"it has more than {COLUMNS_MAX} columns", hint="delete those that are not needed")
     has_header = options.header_line or not options.columns
     first_line = max(options.data_line or 0, header.line + 1 if has_header else 0)
     last_line = options.last_line or rows[-1].line
+    if sum(row.line <= last_line for row in rows if row is not header) > ROWS_MAX:
+        raise TooLong(f"it has more than {ROWS_MAX:,} rows", hint="split it into several files")
     preamble = [row for row in rows if row.line < first_line and row is not header]
     rows = [row for row in rows if first_line <= row.line <= last_line and row.cells[: row.width] != titles]
     if delimiter and not options.columns and all(len(row.cells) == len(header.cells) for row in rows):
@@ -73,7 +77,7 @@ def _csv_rows(content: bytes, options: CsvOptions, known: Collection[str]) -> tu
     delimiter = (options.delimiter or "").replace("\\t", "\t") or max(DELIMITERS, key=rank)
     if len(delimiter) != 1 or delimiter in '"\r\n':
         raise Refused(f"{delimiter!r} is not a valid delimiter", hint="use one character, or `\\t` for a tab")
-    return delimiter, list(islice(read_rows_with_stray_quotes(text, delimiter, options.last_line), ROWS_MAX + 1))
+    return delimiter, list(islice(read_rows_with_stray_quotes(text, delimiter, options.last_line), ROWS_MAX + 2))
 
 
 def _workbook_rows(

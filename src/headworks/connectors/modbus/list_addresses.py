@@ -9,6 +9,7 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from headworks.connector_api.lists.device_lists import Row
+from headworks.connector_api.lists.exports import CONFIRM_HINT
 from headworks.connector_api.lists.formats import ListTable
 from headworks.connector_api.lists.titles import is_hex_title
 from headworks.errors import Refused
@@ -68,6 +69,7 @@ def resolve_addresses(table: ListTable) -> None:
     tables = {}
     for line, row in list(table.rows.items()):
         if _is_write_only(row):
+            table.findings.warn("tags are skipped because they are write-only", CONFIRM_HINT, line)
             del table.rows[line]
             continue
         with table.findings.at(line):

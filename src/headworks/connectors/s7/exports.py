@@ -123,7 +123,9 @@ def _convert_block(rows: ExportRows) -> None:
         written = (cells.get("datatype") or cells.get("datentyp") or cells.get("type") or "").upper()
         type_name = KEPWARE_TYPES.get(written, written)
         match = re.fullmatch("([0-9]{1,5})(?:[.,]([0-7]))?", cells.get("offset", ""))
-        if not written:  # a section, such as `Static`
+        if not written and match:
+            rows.skip(line, "they have no type", "fill it in")
+        elif not written:  # a section, such as `Static`
             del rows.by_line[line]
         elif not match:
             rows.skip(line, "they have no offset", "turn off optimized block access, and compile the block")

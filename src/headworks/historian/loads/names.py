@@ -2,7 +2,7 @@
 
 from typing import IO, NamedTuple
 
-from headworks.connector_api.lists.sheets import WORKBOOK, read_sheet
+from headworks.connector_api.lists.sheets import WORKBOOK, TooLong, read_sheet
 from headworks.connector_api.lists.titles import normal_title, title_key
 from headworks.errors import Refused
 from headworks.foundation.control_characters import escape_controls
@@ -34,6 +34,8 @@ def read_names(file: IO[bytes]) -> dict[str, NewName]:
         address = Address(WORKBOOK if content.startswith(b"PK\x03\x04") else "csv", "", "", {})
         try:
             sheet = read_sheet(content, address, _COLUMNS)
+        except TooLong:
+            raise
         except Refused as error:  # its hints are about the options of an address
             raise Refused(error.message, hint=f"use one table, in UTF-8 or XLSX; {_HINT}") from error
         return _names(sheet)

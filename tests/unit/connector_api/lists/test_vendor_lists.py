@@ -200,7 +200,7 @@ def test_empty_cells_can_repeat_the_value_above(tmp_path: Path) -> None:
     content = f"{PLAIN},Table,Slave ID\nReserved,1,,Input,2\nb,0,U16,,"
     rows, warnings = load(tmp_path, content, "table=holding")
     assert warnings.count("blanks=above") == 2
-    assert load(tmp_path, content, "table=holding&blanks=default") == (rows, "")
+    assert load(tmp_path, content, "table=holding&blanks=default&skip=2") == (rows, "")
     assert registers(tmp_path, content, "blanks=above&skip=2") == "input 0 uint16 unit=2"
     hosts = "Name,IP,Slave ID\na,one,2\nb,two,"
     assert "blanks=above" in load(tmp_path, hosts, stage=HOSTS)[1]
@@ -360,3 +360,39 @@ def test_mutated_files_yield_rows_or_errors() -> None:
             with suppress(Undecodable):
                 rows = read_list(content, Address(kind, "list", "", {}), TAGS, findings)
                 assert list(map(TAGS.translate, rows.values())) or findings.has_errors, content
+
+
+@pytest.mark.parametrize("row", [",,3,Frequency,0.01Hz", ",,3,,"])
+def test_a_register_without_name_and_type_is_refused_until_it_has_a_type(tmp_path: Path, row: str) -> None:
+    content = f"name,type,register,description,unit\nvolts,uint16,1,Voltage,V\n{row}\n"
+    problem = errors(tmp_path, content, "base=0&table=holding")
+    assert "line 3" in problem and "`types=:uint16`" in problem
+    assert "; holding 3 uint16" in registers(tmp_path, content, "base=0&table=holding&types=:uint16")
+
+
+def test_a_registered_release_keeps_its_registers_and_reports_the_unnamed_ones() -> None:
+    findings = Findings("list", is_registered=True)
+    rows = read_list(
+        f"{PLAIN},Unit\na,400001,U16,V\n,400002,,A\n".encode(), Address("csv", "l", "", {}), TAGS, findings
+    )
+    assert list(rows) == [2]
+    assert [(item.is_warning, "line 3" in item.message) for item in findings.grouped()] == [(True, True)]
+
+
+@pytest.mark.parametrize(
+    ("content", "line"),
+    [
+        (f"{PLAIN}\na,400001,U16\nSpare 1,400002,U16", 3),
+        (f"{PLAIN},Access\na,400001,U16,R\nb,400002,U16,WO", 3),
+        (f"Wert,Nummer,Art\nb,400002,U16\n{PLAIN}\na,400001,U16", 2),
+    ],
+)
+def test_every_omitted_row_with_an_address_is_reported(tmp_path: Path, content: str, line: int) -> None:
+    rows, warnings = load(tmp_path, content)
+    assert len(rows) == 1 and f"(line {line} of" in warnings and "`skip`" in warnings
+    assert load(tmp_path, content, f"skip={line}") == (rows, "")
+
+
+def test_a_long_list_is_refused_with_its_real_limit(tmp_path: Path) -> None:
+    assert "more than 40,000 rows" in errors(tmp_path, f"{PLAIN}\n" + "a,400001,U16\n" * 40_001)
+    assert len(load(tmp_path, f"{PLAIN}\n" + "a,400001,U16\n" * 40_000, "skip=3-40001")[0]) == 1
