@@ -27,7 +27,7 @@ _NORMALIZE = {mark: str.maketrans(mark + "\u2212", ".-", grouping) for mark, gro
 # Leading zeros, phone numbers, long codes, IPv4 addresses, and Excel's notation for text.
 IDENTIFIER = re.compile(r'0\d+|\+[\d ]{8,}|\d{20,}|\d{1,3}(\.\d{1,3}){3}|="\d+"')
 _DIGITS = rf"[.,]?\d[\d.,{_SPACES}]*"
-_ACCOUNTING_NEGATIVE = re.compile(rf"\( *{_DIGITS}\)|{_DIGITS}[-\u2212]")
+ACCOUNTING_NEGATIVE = re.compile(rf"\( *{_DIGITS}\)|{_DIGITS}[-\u2212]")
 _ANNOTATED_NUMBER = re.compile(rf"[-+\u2212(<>=~≤≥$€£ ]*{_DIGITS}([^\d#]+\d?)?")  # but not the marker 1.#INF
 
 
@@ -189,7 +189,7 @@ def notation_hint(text: str, column: str) -> str:
     if possible_numbers(text, ".,"):
         return ""
     alternative = f"or use `--string {shlex.quote(column)}` to import the column as text"
-    if _ACCOUNTING_NEGATIVE.fullmatch(text):
+    if ACCOUNTING_NEGATIVE.fullmatch(text):
         return f"write negative numbers with a leading minus sign, {alternative}"
     if _ANNOTATED_NUMBER.fullmatch(text):
         return f"remove units and symbols from the numbers, {alternative}"

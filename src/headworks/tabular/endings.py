@@ -1,4 +1,4 @@
-"""Finds where the data of an export begins and ends: units below the header, footers, and an unfinished last line.
+"""Finds where the data of an export ends: above a footer, or an unfinished last line.
 
 Many finished files lack a final newline, so that alone proves nothing. The last line counts as unfinished if it has
 too few cells, or if its last number lacks the notation of all those above it: `1.25` below `1.100000E-2`.
@@ -35,7 +35,7 @@ class Extent(NamedTuple):
 
 
 def data_extent(file: IO[str], layout: TableLayout, *, has_times: bool) -> Extent:
-    """If `has_times`, rows at either end that have no time are omitted. A given last line is final."""
+    """If `has_times`, rows at the end that have no time are omitted. A given last line is final."""
     warnings = list[str]()
     dated = list[int]()
     if has_times:
@@ -43,10 +43,6 @@ def data_extent(file: IO[str], layout: TableLayout, *, has_times: bool) -> Exten
         head = list(islice((row for row in rows if row.line >= layout.data_line), EDGE_ROWS_MAX))
         first = next((row for row in head if layout.fits(row) and _dated_columns(row)), None)
         dated = _dated_columns(first) if first else []
-        labels = head[: head.index(first)] if first else []
-        if first and labels and not any(re.match(r"\s*[-+]?\d", cell) for row in labels for cell in row.cells):
-            warnings.append(f"skipped {pluralize(len(labels), 'row')} without a time below the header")
-            layout = layout._replace(data_line=first.line)
     if layout.last_line:
         return Extent(layout, warnings)
     count, lines = _tail(file)

@@ -15,6 +15,7 @@ from itertools import islice, takewhile
 from typing import IO, NamedTuple
 
 from headworks.errors import Refused
+from headworks.foundation.sizes import pluralize
 from headworks.tabular.columns import IDENTIFIER, possible_numbers
 from headworks.tabular.dates import DATE_AND_TIME
 from headworks.tabular.day_rows import DayColumns, day_columns
@@ -74,7 +75,7 @@ def open_export(
         text = _as_csv(joined_tables(text), stack, is_closed=file.read(1) in b"\n\r\0")
         options = options._replace(delimiter=",", header_line=1)
     layout, days = _day_layout(text, options) if is_load else (None, None)
-    layout = layout or detect_layout(text, options, numbers_repeats=is_load)
+    layout = layout or detect_layout(text, options, numbers_repeats=is_load, has_times=has_times)
     names = [name or f"column_{number}" for number, name in enumerate(layout.names, 1)]
     if len(set(names)) < len(names):
         raise Refused("two columns have the same name", hint="name the columns with --header-line and --columns")
@@ -83,6 +84,8 @@ def open_export(
     titles = islice(takewhile(lambda row: row.line < extent.layout.data_line, rows), NOTE_ROWS_MAX)
     preamble = [" ".join(row.cells)[:500] for row in titles if not _is_header(row, layout, options)]
     preamble += [f"time zone: {names[days.start]}"] if days and stated_zone(names[days.start], UTC) else []
+    if layout.label_rows:
+        warnings.append(f"skipped {pluralize(layout.label_rows, 'row')} of units or labels below the header")
     warnings += [*extent.warnings, *filter(None, [layout.warning])]
     if is_workbook:
         _check_calculated(text, extent.layout, options)

@@ -1,4 +1,4 @@
-"""Finds the table in a CSV file: its delimiter, column names and first data row. Read next: `columns.py`.
+"""Finds the table in a CSV file: its delimiter, column names and first data row. Read next: `headers.py`.
 
 `csv.Sniffer` is not used because it guesses silently, and title rows and decimal commas mislead it.
 """
@@ -8,19 +8,19 @@ import io
 import re
 import shlex
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from itertools import islice
 from typing import IO, NamedTuple
 
 from headworks.errors import Refused
 from headworks.foundation.text_encoding import Undecodable, open_text
+from headworks.tabular.headers import find_header, matching_title, usual_length, width_of
 
 STRUCK = "\u0336"  # the combining stroke, which follows struck-through text of a workbook
 DELIMITERS = ";\t|,"
 SAMPLE_ROWS = 1000
 LINE_CHARACTERS_MAX = 500_000
 REPAIRED_CELLS_MAX = 200
-_NUMBER_OR_TIME = re.compile(r"[-+]?[0-9][0-9.,:/TZ +-]*")
 _BIDDING_ZONE = re.compile(r"BZN\|")  # ENTSO-E appends this title, which has no cells
 TOTAL = re.compile(r"((grand )?totals?|sum|summe|gesamt):?", re.IGNORECASE)
 _HEADER_HINT = "specify --header-line N, or --columns a,b,c if there is no header; also check --delimiter"
@@ -44,6 +44,13 @@ class CsvOptions(NamedTuple):
     repeated_hour: str | None = None
     skipped_hour: str | None = None
 
+    def with_titles(self, titles: Collection[str]) -> CsvOptions:
+        """Spell the columns as the file does."""
+        key_column = self.key_column and matching_title(self.key_column, titles)
+        return self._replace(
+            key_column=key_column, strings=tuple(matching_title(name, titles) for name in self.strings)
+        )
+
 
 class CsvRow(NamedTuple):
     """A non-blank row, with the number of its first line."""
@@ -54,7 +61,7 @@ class CsvRow(NamedTuple):
     @property
     def width(self) -> int:
         """The number of cells, not counting trailing empty ones."""
-        return max(index for index, cell in enumerate(self.cells, 1) if cell.strip())
+        return width_of(self.cells)
 
 
 class Sheet(NamedTuple):
@@ -70,7 +77,8 @@ class Sheet(NamedTuple):
 class TableLayout(NamedTuple):
     """The position and shape of the table. Unnamed columns have an empty name.
 
-    `last_line` is the user's choice, and `end_line` the detected end of the data.
+    `last_line` is the user's choice, and `end_line` the detected end of the data. `title_rows` counts the rows above
+    the header, and `label_rows` those that were skipped below it, such as units.
     """
 
     delimiter: str
@@ -80,6 +88,8 @@ class TableLayout(NamedTuple):
     title_rows: int
     end_line: int | None = None
     warning: str = ""
+    label_rows: int = 0
+    header_line: int = 0
 
     def fits(self, row: CsvRow) -> bool:
         """Whether the row has a cell for every column, and only empty cells after them."""
@@ -107,16 +117,20 @@ def open_csv(file: IO[bytes], options: CsvOptions) -> io.TextIOWrapper:
     return open_text(file, options.encoding)
 
 
-def detect_layout(file: IO[str], options: CsvOptions, *, numbers_repeats: bool = False) -> TableLayout:
-    """Return the only plausible layout, or raise Refused. With `numbers_repeats`, a second `kWh` becomes `kWh_2`."""
-    layout = _detect(file, options)
+def detect_layout(
+    file: IO[str], options: CsvOptions, *, numbers_repeats: bool = False, has_times: bool = False
+) -> TableLayout:
+    """Return the only plausible layout, or raise Refused. With `numbers_repeats`, a second `kWh` becomes `kWh_2`.
+
+    If the table `has_times`, no row without one is data.
+    """
+    layout = _detect(file, options, has_times)
     if (names := numbered(layout.names)) == layout.names:
         return layout
     repeated, new = next(pair for pair in zip(layout.names, names, strict=True) if pair[0] != pair[1])
     if numbers_repeats:
         return layout._replace(names=names, warning=f"the second column {repeated[:80]!r} is called {new[:80]!r}")
-    header = [row.line for row in islice(read_rows(file, layout.delimiter, None, strict=False), layout.title_rows + 2)]
-    line = options.header_line or max((line for line in header if line < layout.data_line), default=1)
+    line = layout.header_line
     listed = shlex.quote(",".join(name.replace(",", "") for name in names)) if len(names) <= 30 else "a,b,c"
     hint = f"rename the columns with `--header-line {line} --columns {listed}`"
     raise Refused(f"the column name {repeated[:80]!r} occurs twice on line {line}", hint=hint)
@@ -131,7 +145,7 @@ def numbered(names: Sequence[str]) -> list[str]:
     return unique
 
 
-def _detect(file: IO[str], options: CsvOptions) -> TableLayout:
+def _detect(file: IO[str], options: CsvOptions, has_times: bool) -> TableLayout:
     if re.match(r'"?TOA5"?,', next(_lines(file), "")) and not options.columns:  # by Campbell Scientific's loggers
         options = options._replace(header_line=options.header_line or 2, data_line=options.data_line or 5)
     declared = re.fullmatch(r'"?sep=(.)"?\r?\n?', next(_lines(file), ""))  # an Excel convention
@@ -144,12 +158,13 @@ def _detect(file: IO[str], options: CsvOptions) -> TableLayout:
     if delimiter := (options.delimiter or "").replace("\\t", "\t") or (declared and declared[1]):
         if len(delimiter) != 1 or delimiter in '"\r\n':
             raise Refused(f"{delimiter!r} is not a valid delimiter", hint="use one character, or `\\t` for a tab")
-        return _layout(delimiter, sample(delimiter), options)
+        return _layout(delimiter, sample(delimiter), options, has_times)
     layouts, errors = [], []
+    start = "".join(islice(islice(_lines(file), options.last_line), first_line - 1, first_line - 1 + SAMPLE_ROWS))
     for candidate in DELIMITERS:
-        if (rows := sample(candidate)) and _usual_length(rows) > 1:
+        if candidate in start and (rows := sample(candidate)) and usual_length(rows) > 1:
             try:
-                layout = _layout(candidate, rows, options)
+                layout = _layout(candidate, rows, options, has_times)
                 mismatches = sum(not layout.fits(row) for row in rows if row.line >= layout.data_line)
                 layouts.append(((mismatches, layout.title_rows), layout))
             except Refused as error:
@@ -157,7 +172,7 @@ def _detect(file: IO[str], options: CsvOptions) -> TableLayout:
     if not layouts:
         if errors:
             raise errors[0]
-        return _single_column(sample(","), options)
+        return _single_column(sample(","), options, has_times)
     best, *others = [layout for rank, layout in layouts if rank == min(layouts)[0]]
     if others:
         message = f"the delimiter could be {best.delimiter!r} or {others[0].delimiter!r}"
@@ -165,16 +180,19 @@ def _detect(file: IO[str], options: CsvOptions) -> TableLayout:
     return best
 
 
-def _single_column(rows: list[CsvRow], options: CsvOptions) -> TableLayout:
+def _single_column(rows: list[CsvRow], options: CsvOptions, has_times: bool) -> TableLayout:
     if any(re.search(r"[;\t|]|\S  +\S", row.cells[0]) for row in rows):
         raise Refused("no delimiter fits most lines", hint="specify --delimiter and --header-line")
-    return _layout(",", rows, options)
+    return _layout(",", rows, options, has_times)
 
 
-def _layout(delimiter: str, rows: list[CsvRow], options: CsvOptions) -> TableLayout:
+def _layout(delimiter: str, rows: list[CsvRow], options: CsvOptions, has_times: bool) -> TableLayout:
     if not rows:
         raise Refused(f"it has no line {options.header_line}" if options.header_line else "it is empty")
-    index = 0 if options.header_line or options.columns else _find_header(rows)
+    if options.columns and not options.header_line:
+        index = data_index = 0
+    else:
+        index, data_index = find_header(rows, is_first=bool(options.header_line), has_times=has_times)
     header = rows[index]
     cells = options.columns.split(",") if options.columns else header.cells[: header.width]
     names = [" ".join(cell.split()) for cell in cells]
@@ -182,38 +200,12 @@ def _layout(delimiter: str, rows: list[CsvRow], options: CsvOptions) -> TableLay
         names.pop()
     if len(names) < rows[min(index + 1, len(rows) - 1)].width or len(names) > len(header.cells):
         raise Refused("the number of column names does not match the number of fields", hint=_HEADER_HINT)
-    data_line = header.line + bool(options.header_line or not options.columns)
-    return TableLayout(delimiter, names, max(options.data_line or 0, data_line), options.last_line, index)
-
-
-def _find_header(rows: list[CsvRow]) -> int:
-    """The header is the first row that spans the table. Rows above it are skipped only if they cannot be data."""
-    length = _usual_length(rows)
-    width = max(row.width for row in rows if len(row.cells) == length)
-    index, header = next((index, row) for index, row in enumerate(rows) if row.width >= width)
-    if _has_values(header):
-        names = ",".join(f"column_{number}" for number in range(1, width + 1)) if width <= 30 else "a,b,c"
-        start = f"--data-line {header.line} " if header.line > 1 else ""
-        hint = (
-            f"name the columns with `{start}--columns {names}`, "
-            f"or confirm the header with `--header-line {header.line}`"
-        )
-        raise Refused(f"line {header.line} looks like data rather than a header", hint=hint)
-    if index:
-        is_set_apart = rows[index - 1].line < header.line - 1
-        if not is_set_apart and not any(map(_has_values, rows[index + 1 : index + 5])):
-            hint = f"choose one, as with `--header-line {header.line}`; also check --delimiter"
-            raise Refused(f"the header could be on line {rows[0].line} or line {header.line}", hint=hint)
-    return index
-
-
-def _has_values(row: CsvRow) -> bool:
-    return any(_NUMBER_OR_TIME.fullmatch(cell.strip()) for cell in row.cells)
-
-
-def _usual_length(rows: list[CsvRow]) -> int:
-    """Only the second half counts, because title rows can outnumber the rows of a short table."""
-    return Counter(len(row.cells) for row in rows[len(rows) // 2 :]).most_common(1)[0][0]
+    label_rows = 0 if options.data_line else max(0, data_index - index - 1)
+    data_line = rows[data_index].line if label_rows else header.line + (data_index > index)
+    data_line = max(options.data_line or 0, data_line)
+    return TableLayout(
+        delimiter, names, data_line, options.last_line, index, label_rows=label_rows, header_line=header.line
+    )
 
 
 def read_rows(file: IO[str], delimiter: str, last_line: int | None, *, strict: bool = True) -> Iterator[CsvRow]:

@@ -44,6 +44,7 @@ def csv_options(options: Mapping[str, str]) -> CsvOptions:
 def _read(file: io.BytesIO, options: CsvOptions, is_string: Callable[[str], bool]) -> CsvTable:
     text = open_csv(file, options)
     layout = detect_layout(text, options)
+    options = options.with_titles(layout.names)
     if unknown := {*options.strings} - {*layout.names}:
         raise Refused(f"it has no column {min(unknown)!r}", hint=f"the columns are {', '.join(layout.names)[:500]}")
     columns = {
@@ -64,5 +65,6 @@ def _read(file: io.BytesIO, options: CsvOptions, is_string: Callable[[str], bool
 
 def with_address_options(hint: str) -> str:
     """Spell the command-line options in a hint as options of an address."""
+    hint = re.sub(r"(?<=\d) --([a-z]+)-line (?=\d+`)", r"&\1_line=", hint)
     hint = re.sub(r"(--[a-z-]+) (?=N\b|a,b)|(?<=`)(--[a-z-]+) ", lambda match: f"{match[1] or match[2]}=", hint)
     return re.sub(r"--([a-z-]+)", lambda match: f"?{match[1].replace('-', '_')}", hint)

@@ -15,6 +15,7 @@ from headworks.errors import Refused
 from headworks.model.signals.device_values import NUMERIC, UNITS_PER_S, example, parse_time
 from headworks.tabular.columns import BadCell
 from headworks.tabular.dates import DATE_AND_TIME, is_same_day, parse_in_order, pattern_of, possible_orders
+from headworks.tabular.headers import matching_title
 from headworks.tabular.stated_zones import (
     StatedZone,
     has_offset,
@@ -276,8 +277,9 @@ def time_columns_of(path: str, names: Collection[str]) -> list[str]:
     """`Day+Clock` stands for two columns. A title may have a plus itself, as in `Time, GMT+02:00`."""
     pieces, columns = path.split("+"), list[str]()
     while pieces:
-        count = next((count for count in range(len(pieces), 1, -1) if "+".join(pieces[:count]) in names), 1)
-        columns.append("+".join(pieces[:count]))
+        titles = {count: matching_title("+".join(pieces[:count]), names) for count in range(len(pieces), 0, -1)}
+        count = next((count for count, title in titles.items() if title in names), 1)
+        columns.append(titles[count])
         del pieces[:count]
     return columns
 

@@ -21,7 +21,7 @@ from headworks.foundation.control_characters import escape_controls
 from headworks.foundation.sizes import pluralize
 from headworks.historian.loads.cells import LINE, START, CsvCells, ParquetCells, open_cells, stripped
 from headworks.historian.loads.clock_changes import COMPARED_ROWS_MAX, RowTimes, TimedRows
-from headworks.historian.loads.shapes import ExportOptions, ExportShape, Frame, with_known_layout
+from headworks.historian.loads.shapes import ExportOptions, ExportShape, Frame, with_known_layout, with_titles
 from headworks.historian.loads.text_signals import TextSignals
 from headworks.historian.loads.values import FieldReader
 from headworks.history.changes.reconciling import Contradiction
@@ -143,6 +143,7 @@ class _Export:
         stored: pa.Schema,
         zone: tzinfo,
     ) -> None:
+        options, rules = with_titles(options, rules, cells.names)
         options = with_known_layout(options, cells.names, rules)
         nulls = (*options.csv.nulls, *cells.nulls)
         self._options = options._replace(csv=options.csv._replace(delimiter=cells.delimiter, nulls=nulls))

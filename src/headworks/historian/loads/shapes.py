@@ -24,6 +24,7 @@ from headworks.model.signals.device_values import example
 from headworks.model.signals.validity import QUALITY
 from headworks.tabular.columns import BLANKS, possible_numbers
 from headworks.tabular.dates import DATE_AND_TIME
+from headworks.tabular.headers import matching_title
 from headworks.tabular.layout import CsvOptions
 from headworks.tabular.time_columns import PANDAS_INDEX, find_time_columns
 from headworks.tabular.time_parts import Sample, TimeParts
@@ -61,6 +62,34 @@ class Frame(NamedTuple):
     cells: dict[str, pa.Array]
     qualities: pa.Array | None = None
     is_erased: pa.Array | None = None  # whether a bad quality has made the row's cells null
+
+
+def with_titles(
+    options: ExportOptions, rules: Mapping[str, FieldRule], names: Collection[str]
+) -> tuple[ExportOptions, dict[str, FieldRule]]:
+    """Spell the columns in the options and rules as the file does."""
+
+    def title(name: str | None) -> str | None:
+        return name and matching_title(name, names)
+
+    filters = (text.partition("=") for text in options.only)
+    csv = options.csv.with_titles(names)
+    renamed = {"key", QUALITY}
+    if options.signals or options.signal_column or options.names:  # so a field is not named by a title
+        csv = csv._replace(strings=options.csv.strings)
+    else:
+        renamed |= rules.keys() - {"time"}
+    options = options._replace(
+        csv=csv,
+        signal_column=title(options.signal_column),
+        value_column=title(options.value_column),
+        quality_column=title(options.quality_column),
+        only=tuple(f"{title(name)}{equals}{value}" for name, equals, value in filters),
+    )
+    return options, {
+        name: rule._replace(path=(matching_title(rule.path[0], names),)) if name in renamed else rule
+        for name, rule in rules.items()
+    }
 
 
 def with_known_layout(options: ExportOptions, names: Collection[str], rules: Mapping[str, FieldRule]) -> ExportOptions:
@@ -154,8 +183,9 @@ class ExportShape:
         options = self._options
         sources = sum(map(bool, [column, options.key, "key" in self._pattern.groupindex]))
         listed = next(iter((options.names or {}).values()), None)
-        if not sources and "key" in self._names and not (listed and listed.key and listed.field):
-            column, sources = "key", 1
+        titled = matching_title("key", self._names)
+        if not sources and titled in self._names and not (listed and listed.key and listed.field):
+            column, sources = titled, 1
         if options.names and listed and (listed.field or not sources):
             self._signal_names = options.names
             sources += bool(listed.key)

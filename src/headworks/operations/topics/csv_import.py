@@ -42,6 +42,7 @@ from headworks.streams.client.interface import KafkaClient
 from headworks.streams.log.record_batch import Record
 from headworks.tabular.columns import BLANKS, BadCell, Column, resolve_types
 from headworks.tabular.exports import open_export
+from headworks.tabular.headers import spelled_as
 from headworks.tabular.layout import CsvOptions
 from headworks.tabular.repeated_hour import RepeatedTime, resolve_in_sequence
 from headworks.tabular.time_columns import find_time_columns, has_time_column
@@ -77,8 +78,9 @@ class CsvTable:
         rules = [rule for rule in rules if rule.name != "time"]
         self._resources = ExitStack()
         export = open_export(file, options, self._resources, has_times=bool(time_rule))
-        self._text, self.layout, names = export.text, export.layout, export.names
-        options = options._replace(nulls=(*options.nulls, *export.nulls))
+        self._text, self.layout = export.text, export.layout
+        names = spelled_as([rule.path[0] for rule in rules], export.names)
+        options = options.with_titles(names)._replace(nulls=(*options.nulls, *export.nulls))
         if line := export.unfinished_line:
             hint = f"wait for the file, or omit the line with `--last-line {line - 1}`"
             hint += f"; if it is complete, use --last-line {line}" if export.has_all_cells else ""

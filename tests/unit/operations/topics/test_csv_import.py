@@ -56,7 +56,7 @@ def test_csv_values_are_parsed(content, record):
         ("1;2\n3;4", "--columns", {"columns": "a,b"}, {"a": 3, "b": 4}),
         ("a,2026\nx,4", "--header-line", {"header_line": 1}, {"a": "x", "2026": 4}),
         ("a,a\n1,2", "--columns", {"columns": "a,b", "header_line": 1}, {"a": 1, "b": 2}),
-        ("a,b\ns,°C\n1,2", "--data-line", {"data_line": 3}, {"a": 1, "b": 2}),
+        ("a,b\nx,y\n1,2", "--data-line", {"header_line": 1, "data_line": 3}, {"a": 1, "b": 2}),
         ("a,b\nx,2\nTotal,2", "--last-line", {"last_line": 2}, {"a": "x", "b": 2}),
         ("a,b\n1,2\n3,OVER", "--null", {"nulls": ("OVER",)}, {"a": 3, "b": None}),
         ("a,b\n1,2a\n3,4", "--string", {"strings": ("b",)}, {"a": 3, "b": "4"}),

@@ -10,7 +10,7 @@ from decimal import Decimal
 
 from headworks.errors import Refused
 from headworks.model.signals.device_values import NUMBER_CHARS_MAX
-from headworks.tabular.columns import IDENTIFIER, possible_numbers
+from headworks.tabular.columns import ACCOUNTING_NEGATIVE, IDENTIFIER, possible_numbers
 
 EXPONENT_MAX = 300
 _SEPARATED = re.compile("[.,]")
@@ -40,6 +40,14 @@ def cell_value(cell: str | None, marks: str, evidence: Callable[[], str] = lambd
     return next((number for number in numbers if abs(number.adjusted()) < EXPONENT_MAX), text)
 
 
-def looks_like_data(cells: Iterable[str]) -> bool:
-    """Whether any cell begins like a number or a time."""
-    return any(re.fullmatch(r"[-+]?[0-9][0-9.,:/TZeE +-]*", cell.strip()) for cell in cells)
+def check_notation(name: str, text: str, others: Callable[[str], Iterable[str]]) -> None:
+    """Raises ValueError for a number such as `(2.25)`, as an import refuses it. `others` returns cells of a column.
+
+    `(2)` may be a footnote, so it counts only among numbers.
+    """
+    if not ACCOUNTING_NEGATIVE.fullmatch(text):
+        return
+    if _SEPARATED.search(text) or any(possible_numbers(cell.strip(), ".,") for cell in others(name)):
+        raise ValueError(
+            f"{text[:80]} in the column {name!r} is not a number; a negative one needs a leading minus sign"
+        )

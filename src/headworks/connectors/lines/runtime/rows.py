@@ -7,25 +7,28 @@ import codecs
 import csv
 import io
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import cache
+from functools import cached_property
 from itertools import islice
 from typing import NamedTuple
 
+from headworks.connector_api.fields import parse_rule
 from headworks.connectors.lines.declaration import column_names, is_csv
 from headworks.connectors.lines.patterns import LinePattern
-from headworks.connectors.lines.runtime.cells import cell_value, decimal_marks, looks_like_data
+from headworks.connectors.lines.runtime.cells import cell_value, check_notation, decimal_marks
 from headworks.errors import Refused
 from headworks.foundation.text_encoding import open_text
-from headworks.model.stage.specs import Address
+from headworks.model.stage.specs import FORMAT_FIELD, Address
 from headworks.records.typed_records import encode_exact
 from headworks.streams.log.record_batch import Headers
+from headworks.tabular.headers import AmbiguousHeader, has_values, is_time, matching_title, may_be_labels, spelled_as
 from headworks.tabular.layout import DELIMITERS, TOTAL, CsvOptions, TableLayout, detect_layout
 from headworks.tabular.tables import csv_options, with_address_options
 
 ROW_BYTES_MAX = 64 * 1024
 ROW_LINES_MAX = 50  # so that a stray quote does not hold back a file for long
+LABEL_ROWS_MAX = 10  # more rows without a number or a time are data
 EVIDENCE_LINES = 200  # in which to look for the decimal separator
 ENCODING_HINT = "specify the encoding, as in `?encoding=windows-1252` or `?encoding=utf-16`"
 TORN = "the beginning of the line is missing"
@@ -51,13 +54,17 @@ class Row(NamedTuple):
 
 
 class Layout(NamedTuple):
-    """The row format, as detected from the start of a file. Without a `delimiter`, each line has its own."""
+    """The row format, as detected from the start of a file. Without a `delimiter`, each line has its own.
+
+    A logger may repeat its `header_lines` whenever it starts.
+    """
 
     encoding: str = ""
     names: Sequence[str] = ()
     delimiter: str = ""
     data_offset: int = 0
     sample: bytes = b""
+    header_lines: frozenset[str] = frozenset()
 
 
 class UndecodableLine(Refused):
@@ -75,10 +82,40 @@ class _Line(NamedTuple):
     is_cut: bool = False
 
 
+class _Evidence:
+    """The first rows of a file and of the bytes being read, which decide doubtful cells. They are parsed on demand."""
+
+    def __init__(self, layout: Layout, data: bytes) -> None:
+        self._layout = layout
+        self._data = data
+
+    @cached_property
+    def _rows(self) -> list[list[str]]:
+        layout = self._layout
+        rows = []
+        for part in (layout.sample, self._data):
+            for line in islice(_lines(part, 0, layout.encoding), 1, EVIDENCE_LINES):  # the first may be torn
+                text = _lenient_text(line, layout.encoding)
+                if line.end > layout.data_offset:
+                    rows.append(_cells(text, layout.delimiter or _delimiter_of(text, len(layout.names))))
+        return rows
+
+    @cached_property
+    def _marks(self) -> str:
+        return decimal_marks(cell for cells in self._rows for cell in cells)
+
+    def marks(self) -> str:
+        return self._marks
+
+    def column(self, name: str) -> list[str]:
+        index = self._layout.names.index(name)
+        return [cells[index] for cells in self._rows if index < len(cells)]
+
+
 class RowReader:
     """Reads the rows of one address. `unmatched` counts the lines that its pattern has skipped since the last match."""
 
-    def __init__(self, address: Address, payload_format: str = "") -> None:
+    def __init__(self, address: Address, payload_format: str = "", fields: Mapping[str, str] | None = None) -> None:
         self._options = options = address.options
         self._pattern = LinePattern(options["pattern"]) if "pattern" in options else None
         self.is_csv = is_csv(address)
@@ -90,6 +127,8 @@ class RowReader:
         names = column_names(options["columns"]) if "columns" in options else ()
         delimiter = options.get("delimiter", "").replace("\\t", "\t")
         self.declared = Layout("utf-16-le" if encoding == "utf-16" else encoding, names, delimiter)
+        rules = [parse_rule(name, text) for name, text in (fields or {}).items() if name != FORMAT_FIELD]
+        self._paths = {rule.path[0] for rule in rules if rule.path and not rule.metadata}
         self.unmatched = 0
 
     def layout(self, start: bytes, *, is_final: bool = False) -> Layout | None:
@@ -114,14 +153,16 @@ class RowReader:
             if len(start) < ROW_BYTES_MAX and not re.search(r"(?m)(^|[;\t|,])\W*\d", "\n".join(texts)):
                 return None  # only titles so far
             raise Refused(error.message, hint=with_address_options(error.hint)) from error
-        last = _cells(next(filter(str.strip, reversed(texts))), table.delimiter)
-        is_header_next = len(last) > len(table.names) and not looks_like_data(last)
-        if table.data_line > len(lines) or is_header_next:
+        if table.data_line > len(lines) or _is_header_unfinished(texts, table, options, is_final=is_final):
             return None
         data_offset = lines[table.data_line - 2].end if table.data_line > 1 else 0
         if not layout.encoding or "\ufffd" in "".join(table.names):
             _check_header(lines[: table.data_line - 1], layout.encoding)
-        return layout._replace(names=table.names, delimiter=table.delimiter, data_offset=data_offset)
+        names = table.names if layout.names else spelled_as(self._paths, _with_time_column(table, texts))
+        header_lines = frozenset(texts[: table.data_line - 1])
+        return layout._replace(
+            names=names, delimiter=table.delimiter, data_offset=data_offset, header_lines=header_lines
+        )
 
     def rows(
         self, data: bytes, start: int, layout: Layout, *, is_torn: bool = False, is_final: bool = False
@@ -130,7 +171,7 @@ class RowReader:
 
         Raises Refused at a row that only other options can read.
         """
-        evidence = cache(lambda: self._marks_in(layout, layout.sample, data))
+        evidence = _Evidence(layout, data)
         while line := next(_lines(data, start, layout.encoding, is_final=is_final), None):
             row: Row | None = Row(line.end, None, "", line.is_cut)
             try:
@@ -171,7 +212,7 @@ class RowReader:
         marks = self._options.get("decimal", ".,")
         return encode_exact({name: cell_value(cell, marks, _point_unless(cell)) for name, cell in groups.items()})
 
-    def _csv_row(self, lines: Iterator[_Line], layout: Layout, evidence: Callable[[], str]) -> Row | None:
+    def _csv_row(self, lines: Iterator[_Line], layout: Layout, evidence: _Evidence) -> Row | None:
         """None while a quote is open."""
         taken = list[_Line]()
         texts = list[str]()
@@ -187,7 +228,7 @@ class RowReader:
             return None
         if not any(map(str.strip, cells)):
             return Row(line.end, None, "", line.is_cut)
-        if len(cells) > 1 and cells[0].strip() == layout.names[0] != "" and not looks_like_data(cells):
+        if len(cells) > 1 and cells[0].strip() == layout.names[0] != "" and not has_values(cells):
             raise Refused("its header changes", hint="move the new header and its rows to a file of their own")
         if len(cells) > 1 and TOTAL.fullmatch(cells[0].strip()):
             raise ValueError("it looks like a totals row")
@@ -196,31 +237,26 @@ class RowReader:
         marks = self._options.get("decimal", ".,")
         is_plain = delimiter == ","
         fields = {
-            name: cell_value(cell, marks, _point_unless(cell, evidence) if is_plain else evidence)
+            name: cell_value(cell, marks, _point_unless(cell, evidence.marks) if is_plain else evidence.marks)
             for name, cell in zip(layout.names, cells, strict=False)
             if name
         }
+        for name, value in fields.items():
+            if type(value) is str and value[-1] in ")-\u2212":
+                check_notation(name, value, evidence.column)
         return Row(line.end, encode_exact(_date_time(layout.names, cells) | fields), "", line.is_cut)
-
-    def _marks_in(self, layout: Layout, *parts: bytes) -> str:
-        cells = list[str]()
-        for part in parts:
-            for line in islice(_lines(part, 0, layout.encoding), 1, EVIDENCE_LINES):  # the first may be torn
-                text = _lenient_text(line, layout.encoding)
-                if line.end > layout.data_offset:
-                    cells += _cells(text, layout.delimiter or _delimiter_of(text, len(layout.names)))
-        return decimal_marks(cells)
 
 
 def _in_own_order(layout: Layout) -> Layout:
     """A file's header may have the declared `columns` in another order. Raises Refused if it has only some of them."""
     line = next(_lines(layout.sample, 0, layout.encoding), None)
     text = _lenient_text(line, layout.encoding) if line else ""
-    cells = [
-        " ".join(cell.split()) for cell in _cells(text, layout.delimiter or _delimiter_of(text, len(layout.names)))
-    ]
+    written = _cells(text, layout.delimiter or _delimiter_of(text, len(layout.names)))
+    cells = [matching_title(" ".join(cell.split()), layout.names) for cell in written]
+    if cells != written and not has_values(cells) and set(filter(None, layout.names)) <= set(cells):
+        layout = layout._replace(header_lines=frozenset([text]))
     pairs = zip(cells, layout.names, strict=False)
-    if looks_like_data(cells) or not any(cell and cell != name and cell in layout.names for cell, name in pairs):
+    if has_values(cells) or not any(cell and cell != name and cell in layout.names for cell, name in pairs):
         return layout
     if not set(filter(None, layout.names)) <= set(cells):
         raise Refused(
@@ -229,10 +265,31 @@ def _in_own_order(layout: Layout) -> Layout:
     return layout._replace(names=[cell if cell in layout.names else "" for cell in cells])
 
 
+def _is_header_unfinished(lines: Sequence[str], table: TableLayout, options: CsvOptions, *, is_final: bool) -> bool:
+    """Whether the last line may be a further row of the header, such as its units."""
+    last = _cells(next(filter(str.strip, reversed(lines))), table.delimiter)
+    if has_values(last):
+        return False
+    if len(last) > len(table.names):
+        return True
+    below = [_cells(line, table.delimiter) for line in lines[table.data_line - 1 :][: LABEL_ROWS_MAX + 1]]
+    is_open = not (is_final or options.data_line) and len(below) <= LABEL_ROWS_MAX
+    return is_open and may_be_labels(table.names, last) and not any(map(has_values, below))
+
+
+def _with_time_column(table: TableLayout, lines: Sequence[str]) -> list[str]:
+    """Columns without a title are not stored, but the first one often has the time. It is named as in an import."""
+    if table.names[0] or not any(is_time(cell) for cell in _cells(lines[table.data_line - 1], table.delimiter)[:1]):
+        return table.names
+    return ["column_1", *table.names[1:]]
+
+
 def _table_in(lines: Sequence[str], options: CsvOptions) -> TableLayout:
     """Damaged rows must not hide a header in the first line. Raises Refused."""
     try:
         return detect_layout(io.StringIO("\n".join(lines)), options)
+    except AmbiguousHeader:
+        raise
     except Refused:
         with suppress(Refused):
             table = detect_layout(io.StringIO("\n".join(lines[:2])), options)
@@ -327,6 +384,8 @@ def _delimiter_of(text: str, count: int) -> str:
 
 def _is_header(text: str, layout: Layout) -> bool:
     """A logger may repeat its header whenever it starts."""
+    if text in layout.header_lines:
+        return True
     if layout.names[0].partition(" ")[0] not in text:
         return False
     cells = _cells(text, layout.delimiter or _delimiter_of(text, len(layout.names)))
