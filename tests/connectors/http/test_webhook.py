@@ -14,6 +14,7 @@ import pytest
 
 from headworks.connectors.http.runtime.webhook import signature_problem
 from headworks.errors import Refused
+from headworks.model.stage.specs import StageSpec
 from headworks.streams.log.record_batch import Record
 from support.routes import source_at
 from support.waiting import TIMEOUT_S, wait_for
@@ -23,14 +24,18 @@ EVENT = b'{"id": "evt_1",\n "amount": 1200}'
 
 
 @contextmanager
-def webhook(address: str, patch: pytest.MonkeyPatch) -> Iterator[tuple[Callable[..., int], list[Record]]]:
+def webhook(
+    address: str, patch: pytest.MonkeyPatch, fields: tuple[tuple[str, str], ...] = ()
+) -> Iterator[tuple[Callable[..., int], list[Record]]]:
     """Yield a function that sends a request and returns its status, and the stored records."""
     stopping, records = threading.Event(), list[Record]()
 
     def send(path: str, body: bytes = b"", method: str = "POST", **headers: str) -> int:
         with closing(HTTPConnection(*listener.getsockname(), timeout=TIMEOUT_S)) as connection:
             connection.request(method, path, body, {name.replace("_", "-"): text for name, text in headers.items()})
-            return connection.getresponse().status
+            response = connection.getresponse()
+            send.error = response.read().decode()
+            return response.status
 
     def store() -> None:
         while not stopping.is_set():
@@ -39,7 +44,7 @@ def webhook(address: str, patch: pytest.MonkeyPatch) -> Iterator[tuple[Callable[
 
     with socket.create_server(("127.0.0.1", 0)) as listener:
         patch.setattr("headworks.connectors.http.runtime.webhook.inherited_listeners", lambda: [listener.fileno()])
-        source = source_at(address, stopping=stopping)
+        source = source_at(address, stopping=stopping, spec=StageSpec(address, ("out",), fields=fields))
         send.source = source
         source.open()
         (thread := threading.Thread(target=store)).start()
@@ -169,3 +174,29 @@ def test_simultaneous_requests_are_limited_by_their_bytes(
             statuses = [response.status for response in responses if response.read()]
             assert statuses == [200] * accepted + [503] * (count - accepted)
         assert source.missed.warning == ("requests refused with status 503: 8" if accepted < count else "")
+
+
+LAB_FIELDS = (("fat", "float null=none-taken"), ("time", ""), ("*", "extra int"))
+
+
+@pytest.mark.parametrize(
+    ("body", "reason"),
+    [
+        (b"fat=3,8", "record 1: field `fat`: '3,8' is not a valid float64"),
+        (b'[{"fat": 3.8}, {"fat": "3.8 %"}]', "record 2: field `fat`"),
+        (b'{"fat": 3.8, "time": "yesterday"}', "field `time`: 'yesterday' is not a time"),
+        (b'{"fat": 3.8, "extra": {"cows": 1.5}}', "field `cows`"),
+    ],
+)
+def test_a_value_that_does_not_convert_is_refused(monkeypatch: pytest.MonkeyPatch, body: bytes, reason: str) -> None:
+    with webhook("webhook:/in", monkeypatch, LAB_FIELDS) as (send, records):
+        assert send("/in", body, Content_Type="application/x-www-form-urlencoded") == 400
+        assert reason in send.error and reason.removeprefix("record 1: ") in send.source.warning
+    assert records == []
+
+
+@pytest.mark.parametrize("value", ["3.8", '"3.8"', "null", '""', '"NaN"', '"unavailable"', '"none-taken"'])
+def test_numbers_and_markers_of_a_missing_value_are_accepted(monkeypatch: pytest.MonkeyPatch, value: str) -> None:
+    with webhook("webhook:/in", monkeypatch, LAB_FIELDS) as (send, records):
+        assert send("/in", f'{{"fat": {value}}}'.encode()) == 200
+    assert len(records) == 1 and not send.source.warning

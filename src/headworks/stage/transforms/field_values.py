@@ -12,7 +12,7 @@ from headworks.connector_api.fields import FieldRule
 from headworks.errors import Refused
 from headworks.model.records.field_types import INTEGER_BITS, coerce
 from headworks.model.signals.device_values import NUMERIC, example, parse_time
-from headworks.model.signals.validity import quality_text
+from headworks.model.signals.validity import OUTAGE_MARKERS, quality_text
 from headworks.records.typed_records import field_text
 
 EXPONENT_MAX = 300
@@ -54,10 +54,22 @@ class Converter:
             return self._converted(value, near_ms)
         except ValueError, ArithmeticError, Refused:
             name = name or self.rule.name
-            expected = "a time" if self._kind == "timestamptz" else f"a valid {self.rule.type}"
-            result = USES_ARRIVAL if name == "time" else "it is stored as null"
-            self._report(name, f"field `{name}`: {example(value)} is not {expected}", result)
+            self._report(name, self.problem(name, value), USES_ARRIVAL if name == "time" else "it is stored as null")
             return None
+
+    def problem(self, name: str, value: Any) -> str:
+        """The message for a value that does not convert."""
+        expected = "a time" if self._kind == "timestamptz" else f"a valid {self.rule.type}"
+        return f"field `{name}`: {example(value)} is not {expected}"
+
+    def is_absent(self, value: Any) -> bool:
+        """Whether the sender states that it has no value. Weather stations without a clock send the time `now`."""
+        if value is None or value is UNSET or self._is_null_marker(value):
+            return True
+        if type(value) is not str:
+            return type(value) in (float, Decimal) and not Decimal(value).is_finite()
+        word = value.strip().lower()
+        return not word.strip("-") or word in OUTAGE_MARKERS or (word == "now" and self.rule.name == "time")
 
     def _is_null_marker(self, value: Any) -> bool:
         if type(value) is not str:

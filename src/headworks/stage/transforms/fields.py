@@ -49,6 +49,7 @@ from headworks.stage.transforms.transform import Result, Transform, lookups_of
 from headworks.streams.log.record_batch import Headers, Record
 
 MATCHED_FACT = "fields"  # the digests of the definitions that have matched
+_ANY_VALUE = ("text", "json")  # the kinds of types to which every value converts
 _MS = timedelta(milliseconds=1)
 _new_record = partial(tuple.__new__, Record)
 _encode = msgspec.json.Encoder(decimal_format="number").encode
@@ -68,6 +69,7 @@ class Interpreter:
         if self._format == "influx" and not self._needs_time:
             self.rules.append(parse_rule("time", ""))
         self._converters = [Converter(rule, zone, report) for rule in self.rules]
+        self._checked = [item for item in self._converters if item.rule.type and item.rule.type.kind not in _ANY_VALUE]
         self._age_s_max = next((rule.age_s_max for rule in self.rules if rule.age_s_max), age_s_max)
         self._expects_old_times = any(rule.age_s_max for rule in self.rules)
         self._reads_files = age_s_max == inf  # only their rows have an order that tells the instant
@@ -97,11 +99,8 @@ class Interpreter:
 
         `near_ms` replaces the arrival time in resolving a local time that occurs twice.
         """
-        failed, payloads = dict[int, str](), list[Document]()
-        origins: Sequence[int] = range(len(records))
-        if (roots := self._decode_roots(records)) is None:
-            origins, payloads = self._parse(records, failed)
-            roots = {name: [payload.get(name, UNSET) for payload in payloads] for name in self._roots}
+        failed = dict[int, str]()
+        origins, roots, payloads = self._decoded(records, failed)
         inputs = records if isinstance(origins, range) else [records[index] for index in origins]
         if not inputs:
             return [], [], failed
@@ -147,6 +146,41 @@ class Interpreter:
             kept = [index for index in range(len(results)) if index not in foreign]
             return [results[index] for index in kept], [origins[index] for index in kept], failed
         return results, origins, failed
+
+    def find_misfit(self, records: Sequence[Record]) -> tuple[int, str] | None:
+        """The index of a record with a value that `apply` would lose because it does not convert, and the reason."""
+        if not self._checked:
+            return None
+        origins, roots, payloads = self._decoded(records, {})
+        inputs = [records[index] for index in origins]
+        for converter in self._checked:
+            rule = converter.rule
+            values = _read(rule, inputs, roots, payloads)
+            owners, names = origins, [rule.name] * len(values)
+            if converter in self._wildcards:
+                leaves = [
+                    (origin, path, leaf)
+                    for origin, value in zip(origins, values, strict=True)
+                    for path, leaf in _leaves(value, rule.path)
+                    if path not in self._consumed
+                ]
+                owners = [origin for origin, _, _ in leaves]
+                names = [_flattened_name(rule, path) for _, path, _ in leaves]
+                values = [leaf for _, _, leaf in leaves]
+            results = converter.column(values, [records[index].timestamp_ms for index in owners])
+            for index, result in enumerate(results) if None in results else ():
+                if result is None and not converter.is_absent(values[index]):
+                    return owners[index], converter.problem(names[index], values[index])
+        return None
+
+    def _decoded(
+        self, records: Sequence[Record], failed: dict[int, str]
+    ) -> tuple[Sequence[int], dict[str, list[Any]], list[Document]]:
+        """The index of each payload's record, the members that the rules read, and off the fast path the payloads."""
+        if (roots := self._decode_roots(records)) is not None:
+            return range(len(records)), roots, []
+        origins, payloads = self._parse(records, failed)
+        return origins, {name: [payload.get(name, UNSET) for payload in payloads] for name in self._roots}, payloads
 
     def _decode_roots(self, records: Sequence[Record]) -> dict[str, list[Any]] | None:
         """The fast path: the top-level members that the rules read, if all values are standard JSON objects."""
@@ -266,7 +300,7 @@ class Interpreter:
         for converter in self._wildcards:
             rule = converter.rule
             for path, value in _leaves(_walk([payload], rule.path)[0], rule.path):
-                name = rule.name[:-1] + "_".join(path[len(rule.path) :] or path[-1:])
+                name = _flattened_name(rule, path)
                 if path in self._consumed:
                     continue
                 if name in fields or len(fields) >= FIELDS_MAX:
@@ -380,6 +414,10 @@ def _leaves(value: Any, path: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...]
             yield from _leaves(child, (*path, name))
     elif value is not UNSET:
         yield path, value
+
+
+def _flattened_name(rule: FieldRule, path: tuple[str, ...]) -> str:
+    return rule.name[:-1] + "_".join(path[len(rule.path) :] or path[-1:])
 
 
 def _metadata(rule: FieldRule, record: Record) -> Any:

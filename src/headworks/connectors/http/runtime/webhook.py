@@ -32,6 +32,7 @@ from headworks.errors import Denied, Refused
 from headworks.foundation.http_server import HttpServer, caller_of, json_response
 from headworks.foundation.local_users import LocalUsers, listed_users
 from headworks.host.stage_workers import ADDRESSES_VARIABLE, inherited_listeners
+from headworks.model.signals.device_values import stage_zone
 from headworks.model.stage.positions import Position
 from headworks.native import event_loop
 from headworks.stage.interface import Backlog
@@ -40,6 +41,7 @@ from headworks.stage.missed_input import Cause
 from headworks.stage.open_files import raise_file_limit
 from headworks.stage.route import Route
 from headworks.stage.run_context import current_run
+from headworks.stage.transforms.fields import Interpreter
 from headworks.streams.address import bind
 from headworks.streams.client.dead_letters import fault
 from headworks.streams.log.record_batch import Headers, Record
@@ -97,6 +99,10 @@ class WebhookSource(LiveSource):
         self._is_available = True
         self._buffered_bytes = 0
         self._denied_at = deque[float](maxlen=DENIALS_REPORTED)
+        self._warned_at = 0.0
+        self._fields: Interpreter | None = None  # only the server's thread uses it
+        if route.spec.fields:
+            self._fields = Interpreter(dict(route.spec.fields), stage_zone(os.environ), lambda *_: None)
 
     # --- the delivery's thread
 
@@ -114,7 +120,7 @@ class WebhookSource(LiveSource):
     def receive(self, wait_s: float) -> list[Record]:
         with self._changed:
             self._is_available = True
-            if self.warning and time.monotonic() - self._denied_at[-1] > DENIALS_PERIOD_S:
+            if self.warning and time.monotonic() - self._warned_at > DENIALS_PERIOD_S:
                 self.warning = ""
             self._changed.wait_for(lambda: self._queued, wait_s)
             self._writing, self._queued = self._queued, []
@@ -189,10 +195,22 @@ class WebhookSource(LiveSource):
 
     def _note_denial(self, reason: str) -> None:
         """A sender with an outdated secret loses its data, so repeated denials are a warning."""
+        self._denied_at.append(now := time.monotonic())
+        if len(self._denied_at) == DENIALS_REPORTED and now - self._denied_at[0] < DENIALS_PERIOD_S:
+            self._warn(f"the webhook has repeatedly denied requests within the last hour: {reason}")
+
+    def _warn(self, warning: str) -> None:
         with self._changed:
-            self._denied_at.append(now := time.monotonic())
-            if len(self._denied_at) == DENIALS_REPORTED and now - self._denied_at[0] < DENIALS_PERIOD_S:
-                self.warning = f"the webhook has repeatedly denied requests within the last hour: {reason}"
+            self.warning = warning
+            self._warned_at = time.monotonic()
+
+    def _check_values(self, records: list[Record]) -> None:
+        """Devices ignore the response, so a refusal is also a warning."""
+        if self._fields and (misfit := self._fields.find_misfit(records)):
+            index, problem = misfit
+            self._warn(f"the webhook has refused a request within the last hour: record {index + 1}: {problem}")
+            hint = "correct the value, or if it marks a missing one, list it in the field's `null=`"
+            raise HTTPException(400, f"record {index + 1}: {problem}; {hint}")
 
     def _serves(self, request: Request) -> bool:
         path, own = request.scope["path"], self._address.place
@@ -270,6 +288,7 @@ class WebhookSource(LiveSource):
         for number, record in enumerate(records, 1):
             if reason := fault(record, self._topic):
                 raise HTTPException(400, f"record {number} does not match the schema: {reason}")
+        self._check_values(records)
         return records
 
     async def _store(self, records: list[Record]) -> bool:
