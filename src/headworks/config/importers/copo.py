@@ -63,7 +63,7 @@ def _section(top: SourceMapping, name: str) -> SourceMapping:
 
 def _task(process: SourceMapping, known: set[str]) -> dict[str, Any]:
     words = [process.text("executable_path", needed=True), process.text("file_path")]
-    command = [word for word in words if word] + [arg.text for arg in process.texts("args")]
+    command = [word for word in words if word] + [arg.text for arg in process.texts("args", keeps_empty=True)]
     needs = {}
     for dependency in process.texts("depends_on"):
         if dependency.text in known:

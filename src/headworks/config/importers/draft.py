@@ -131,11 +131,18 @@ class Draft:
         """Report an unsupported key. `text` defaults to the remark in the key table."""
         documented = self.documented(key)
         fallback = documented.remark if documented else f"not a documented {self.format.name} key; ignored"
+        if documented and documented.becomes:
+            fallback = "not imported, because it does not apply together with the unit's other settings"
         self._remark(Remark(location, documented.path if documented else key, text or fallback))
 
     def to_check(self, location: Location, key: str, text: str) -> None:
         """Report an inexact conversion for the user to review."""
         self._remark(Remark(location, key, text, TO_CHECK))
+
+    def note_environment(self, location: Location) -> None:
+        """Report that units do not inherit the environment, as the old supervisor's programs did."""
+        text = f"{self.format.name} passes on the environment of the shell that started it; declare what programs need"
+        self.to_check(location, "all programs", f"{text} in `env:`")
 
     def knows(self, location: Location, key: str, word: str, known: Collection[str]) -> bool:
         """Whether `word` is empty or a valid value for the key. If not, report that it is ignored."""

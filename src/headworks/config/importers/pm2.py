@@ -22,7 +22,7 @@ from headworks.config.importers.env_beside import ENV_FILE, variables_beside
 from headworks.config.importers.javascript import ExpressionNode
 from headworks.config.importers.keys import Key, normalize_path
 from headworks.config.importers.merging import plain_name
-from headworks.config.importers.restarts import restart_limit
+from headworks.config.importers.restarts import note_restarts, restart_limit
 from headworks.config.importers.shell_lines import command_of, outer_variables
 from headworks.config.importers.source import SourceMapping
 from headworks.config.reading.diagnostics import Location
@@ -54,9 +54,9 @@ KEYS = (
     Key("apps.restart_delay", "services.*.restart.backoff"),
     Key("apps.exp_backoff_restart_delay", "services.*.restart.backoff"),
     Key("apps.max_restarts", "services.*.restart.intensity"),
-    Key("apps.min_uptime", "services.*.ready.alive"),
+    Key("apps.min_uptime", "services.*.restart.reset_after"),
     Key("apps.stop_exit_codes", "services.*.restart.prevent"),
-    Key("apps.kill_timeout", "services.*.stop.grace"),
+    Key("apps.kill_timeout", "services.*.stop.grace", "1.6 seconds by default, as in PM2"),
     Key("apps.treekill", "services.*.stop.to", "`false`: `main`"),
     Key("apps.uid", "services.*.user", "also `user`"),
     Key("apps.gid", "services.*.group"),
@@ -102,15 +102,18 @@ INTERPRETERS = {".sh": "bash", ".py": "python", ".rb": "ruby", ".php": "php", ".
                 ".cjs": "node", ".mjs": "node", ".coffee": "coffee", ".ls": "lsc", ".ts": "bun",
                 ".tsx": "bun"}  # fmt: skip
 _NEVER_WATCHED = (".*", "node_modules", "log", "logs", "tmp", "*.log", "*.pid", "*.db*", "*.sqlite*", "*.sock")
+KILL_TIMEOUT_S = 1.6  # PM2's defaults
+MIN_UPTIME_S = 1.0
+BACKOFF_MAX_S = 15.0
 WATCHED_MAX = 30  # patterns for `watch: true`
 _ENVIRONMENT = re.compile(r"(?<!\$)\$\{env:(\w+)(?::-([^}]*))?\}")
 CLUSTER_NAME = "${cluster}"
 CLUSTER = """\
-// PM2's cluster mode with node's own: NUMBER [OPTIONS OF NODE] PROGRAM [ARGUMENTS]
+// PM2's cluster mode with node's own: NUMBER [OPTIONS OF NODE] -- PROGRAM [ARGUMENTS]
 const cluster = require("cluster"), [number, ...rest] = process.argv.slice(1);
-const at = rest.findIndex(word => word[0] != "-"), count = +number || require("os").cpus().length;
+const at = rest.indexOf("--"), count = +number || require("os").cpus().length;
 let ready = 0, stopping = false;
-cluster.setupPrimary({execArgv: rest.slice(0, at), exec: rest[at], args: rest.slice(at + 1)});
+cluster.setupPrimary({execArgv: rest.slice(0, at), exec: rest[at + 1], args: rest.slice(at + 2)});
 const start = instance => cluster.fork({NODE_APP_INSTANCE: instance})
   .on("message", text => text == "ready" && ++ready == count && require("fs").writeSync(3, "\\n"))
   .on("exit", () => stopping || setTimeout(start, 1000, instance));
@@ -133,6 +136,8 @@ def read(files: Sequence[ForeignFile], draft: Draft) -> None:
         for app in _apps(node, draft):
             _App(draft, app, dotenv).add()
         draft.runs_twice(Location(file.path, 1), "PM2", f"run `pm2 delete {file.path}` and `pm2 save`")
+        draft.note_environment(Location(file.path, 1))
+    note_restarts(draft, "16 unstable starts")
 
 
 def _apps(node: Node | None, draft: Draft) -> Iterator[MappingNode]:
@@ -174,31 +179,48 @@ class _App:
         settings["stop"] = self._stop(settings["command"])
         triggers: list[Any] = [] if self._has_value("autostart", "false") else ["on-start"]
         if self._has_value("autorestart", "false") and cron not in ("", "0"):
+            if count != 1:
+                self.draft.left_out(entry.location("instances"), "apps.instances", "a task runs one process")
             entry.report_unread()
-            self.draft.task(name, {**drop_empty(settings), "trigger": [*triggers, {"cron": cron}]}, self.location)
+            schedule = {"cron": cron, "missed": "skip", "overlap": "cancel_other"}
+            self.draft.task(name, {**drop_empty(settings), "trigger": [*triggers, schedule]}, self.location)
             return
         settings |= {"trigger": "" if triggers else "manual", "ready": self._ready(), "restart": self._restart()}
         settings["watch"] = self._watch(entry.text("cwd"))
-        if cron not in ("", "0"):
-            command = ["hw", "restart", plain_name(name)]
-            self.draft.task(
-                f"{name}-restart", {"command": command, "trigger": {"cron": cron}}, self.location, made=True
-            )
         entry.report_unread()
-        self._services(name, drop_empty(settings), 1 if CLUSTER_NAME in settings["command"] else count)
+        if CLUSTER_NAME in settings["command"]:
+            self._note_cluster()
+            count = 1
+        elif count == 1 and entry.keys.keys() & {"instances", "instancevar"}:
+            env.setdefault(self.numbers[0], 0)
+        names = self._services(name, drop_empty(settings), count)
+        if cron not in ("", "0"):
+            task = {"command": ["hw", "restart", *map(plain_name, names)], "trigger": {"cron": cron, "missed": "skip"}}
+            self.draft.task(f"{name}-restart", task, self.location, made=True)
 
-    def _services(self, name: str, settings: dict[str, Any], count: int) -> None:
-        """Add a service, or one per instance, since PM2 passes each its zero-based number."""
+    def _note_cluster(self) -> None:
+        """The service is the primary process, so its settings do not reach the workers."""
+        text = "a worker that exits is always restarted after a second; `restart:` applies only to the primary process"
+        self.draft.to_check(self.location, "apps.exec_mode", text)
+        for key in ("instance_var", "increment_var"):
+            if self.entry.text(key) not in ("", "NODE_APP_INSTANCE"):
+                text = "cluster workers get their number only as NODE_APP_INSTANCE"
+                self.draft.left_out(self.entry.location(key), f"apps.{key}", text)
+
+    def _services(self, name: str, settings: dict[str, Any], count: int) -> list[str]:
+        """Add a service, or one per instance, since PM2 passes each its zero-based number. Returns their names."""
         variable, incremented = self.numbers
         if count == 1:
             self.draft.service(name, settings, self.location)
-            return
+            return [name]
         self.draft.classes[name] = settings
-        for number in range(count or os.cpu_count() or 1):
+        names = [f"{name}-{number}" for number in range(count or os.cpu_count() or 1)]
+        for number, numbered in enumerate(names):
             env: dict[str, Any] = {variable: number}
             if (first := str(settings.get("env", {}).get(incremented, ""))).isdecimal():
                 env[incremented] = int(first) + number
-            self.draft.service(f"{name}-{number}", {"class": name, "env": env}, self.location, made=True)
+            self.draft.service(numbered, {"class": name, "env": env}, self.location, made=True)
+        return names
 
     # -- command and environment
 
@@ -227,7 +249,7 @@ class _App:
         is_cluster = count != 1 and not mode.startswith("fork")
         if is_node and (is_cluster or self._has_value("wait_ready", "true")):
             self.draft.vars["cluster"] = escape(CLUSTER)
-            return [interpreter, "-e", CLUSTER_NAME, str(count if is_cluster else 1), *options, script, *args]
+            return [interpreter, "-e", CLUSTER_NAME, str(count if is_cluster else 1), *options, "--", script, *args]
         return [interpreter, *options, script, *args]
 
     def _detect_interpreter(self, script: str) -> str:
@@ -248,7 +270,7 @@ class _App:
                 return shlex.split(node.text) if node.value is not None else []
             except ValueError:
                 return node.text.split()
-        return [item.text for item in self.entry.texts(name)]
+        return [item.text for item in self.entry.texts(name, keeps_empty=True)]
 
     def _env(self) -> dict[str, Any]:
         """Merge `env`, the selected `env_NAME` and the port, in that order."""
@@ -311,8 +333,7 @@ class _App:
             )
             self.draft.to_check(self.entry.location("wait_ready"), "apps.wait_ready", text)
             return {"fd": 3}
-        uptime_s = self._seconds("min_uptime")
-        return {"alive": duration_text(uptime_s)} if uptime_s and uptime_s != 1 else {}
+        return {}
 
     def _restart(self) -> Any:
         entry = self.entry
@@ -321,18 +342,34 @@ class _App:
         fixed_s, growing_s = self._seconds("restart_delay"), self._seconds("exp_backoff_restart_delay")
         wait_s, factor = growing_s or fixed_s, 1.5 if growing_s else 1
         restart: dict[str, Any] = {"backoff": duration_text(wait_s), "factor": factor} if wait_s else {}
-        if (retries := entry.text("max_restarts")).isdecimal():
-            min_uptime_s = self._seconds("min_uptime") or 1
-            restart |= restart_limit(int(retries), min_uptime_s, *((wait_s, factor) if wait_s else ()))
+        if growing_s:
+            restart["backoff_max"] = duration_text(max(growing_s, BACKOFF_MAX_S))
+        restart |= self._restart_limit(wait_s, factor)
         if codes := [int(code.text) for code in entry.texts("stop_exit_codes") if code.text.isdecimal()]:
             restart["prevent"] = codes
         return restart
 
+    def _restart_limit(self, wait_s: float, factor: float) -> dict[str, Any]:
+        """PM2 counts runs shorter than `min_uptime`, and only for `max_restarts` times that long after a start."""
+        uptime_s = self._seconds("min_uptime")
+        stable = {"reset_after": duration_text(uptime_s)} if uptime_s > wait_s else {}
+        if not (text := self.entry.text("max_restarts")).isdecimal():
+            return stable
+        retries = max(0, int(text) - 1)
+        uptime_s = uptime_s or MIN_UPTIME_S
+        if retries * wait_s >= (retries + 1) * uptime_s:  # PM2 never reaches its limit
+            return stable
+        if limit := restart_limit(retries, uptime_s, *((wait_s, factor) if wait_s else ())):
+            text = "the limit always applies, whereas PM2 applies it only for a while after `pm2 start`"
+            self.draft.to_check(self.entry.location("max_restarts"), "apps.max_restarts", text)
+        return limit | stable
+
     def _stop(self, command: list[str]) -> dict[str, Any]:
         """PM2 stops programs with SIGINT, which `CLUSTER` forwards to its workers."""
-        grace_s, main_only = self._seconds("kill_timeout"), self._has_value("treekill", "false")
-        grace = {"grace": duration_text(grace_s)} if grace_s else {}
-        return {"signal": "INT", **grace, **({"to": "main"} if main_only or CLUSTER_NAME in command else {})}
+        stop = {"signal": "INT", "grace": duration_text(self._seconds("kill_timeout") or KILL_TIMEOUT_S)}
+        if self._has_value("treekill", "false") or CLUSTER_NAME in command:
+            stop["to"] = "main"
+        return stop
 
     def _watch(self, directory: str) -> dict[str, Any]:
         """The `watch:` settings. A path without an extension is treated as a directory."""

@@ -18,6 +18,7 @@ from headworks.config.importers.draft import Draft, ForeignFile, Format, drop_em
 from headworks.config.importers.env_beside import ENV_FILE, variables_beside
 from headworks.config.importers.keys import Key
 from headworks.config.importers.process_compose_texts import Texts
+from headworks.config.importers.restarts import note_restarts, unless_exit
 from headworks.config.importers.shell_lines import outer_variables
 from headworks.config.importers.source import PROCESSES_MAX, SourceMapping
 from headworks.config.reading.diagnostics import Location
@@ -104,6 +105,8 @@ CONDITIONS = {
     "process_completed_successfully": "succeeded",
 }
 RESTARTS = ("no", "always", "on_failure", "exit_on_failure")
+_HTTP_KEYS = {"host", "port", "path", "scheme", "status_code", "headers"}
+_SPECIAL = re.compile(r"[\\.^$*+?()\[\]{}|]")  # in a regular expression; `re.escape` would also escape spaces
 REPLICA, PROCESS = "PC_REPLICA_NUM", "PC_PROC_NAME"
 
 
@@ -118,6 +121,8 @@ def read(files: Sequence[ForeignFile], draft: Draft) -> None:
         if isinstance(node, MappingNode):
             _File(file, node, draft).add()
             draft.runs_twice(Location(file.path, 1), "process-compose", "run `process-compose down`")
+            draft.note_environment(Location(file.path, 1))
+    note_restarts(draft)
 
 
 def _project(file: ForeignFile, draft: Draft, ancestors: tuple[str, ...] = ()) -> Node:
@@ -228,7 +233,11 @@ class _Process:
         is_disabled = (self._lowercase("is_disabled") or disabled) == "true"
         if is_disabled or foreground == "true":
             unit["trigger"] = "manual"
-        if schedule := self._schedule():
+        schedule = self._schedule()
+        is_awaited = self.name in self.file.ends and restart["policy"] == "never"
+        if count > 1 and (schedule or is_awaited):
+            draft.left_out(entry.location("replicas"), "processes.replicas", "a task runs one process")
+        if schedule:
             if is_disabled:
                 text = (
                     "the process is disabled, so its schedule is inactive; replace `manual` with the schedule to "
@@ -237,7 +246,7 @@ class _Process:
                 draft.to_check(self.entry.location("schedule"), "processes.schedule", text)
                 schedule["trigger"] = "manual"
             draft.task(self.name, {**unit, **schedule}, self.location)
-        elif self.name in self.file.ends and restart["policy"] == "never":
+        elif is_awaited:
             draft.task(self.name, {**unit, "trigger": unit.get("trigger", "on-start")}, self.location)
         else:
             if restart["policy"] == "never" and "availability" not in entry.mapping.entries:
@@ -285,7 +294,7 @@ class _Process:
     def _command(self, env: dict[str, str]) -> list[str]:
         """Build the command, and add the inherited variables that it uses to `env`."""
         entry, shell = self.entry, self.file.shell
-        line, program = entry.node("command"), entry.texts("entrypoint")
+        line, program = entry.node("command"), entry.texts("entrypoint", keeps_empty=True)
         if not isinstance(line, ScalarNode) or not line.text.strip():
             words = [self.texts.text(word, templates=False) for word in program]
             if not words:
@@ -345,6 +354,10 @@ class _Process:
             return {}
         cron, zone, every = section.text("cron"), section.text("timezone"), section.text("interval")
         triggers: list[Any] = [{"cron": cron, **({"zone": zone} if zone else {})} if cron else {"every": every}]
+        triggers[0]["missed"] = "skip"
+        if every:
+            text = "the interval is aligned to the clock, so `1h` means on the hour"
+            self.draft.to_check(section.location("interval"), "processes.schedule.interval", text)
         if section.text("run_on_start") == "true":
             triggers.insert(0, "on-start")
         concurrency = self._number(section, "max_concurrent", 1)
@@ -375,7 +388,10 @@ class _Process:
         section = self._section("availability")
         node = section.node("restart")
         policy = self.texts.constant(node) if isinstance(node, ScalarNode) else "no"
-        restart: dict[str, Any] = {"policy": {"always": "always", "on_failure": "on-failure"}.get(policy, "never")}
+        restart: dict[str, Any] = {"policy": "always" if policy == "always" else "never"}
+        if policy == "on_failure":
+            codes = [code.text for code in self.entry.texts("success_exit_codes")]
+            restart = unless_exit(sorted({0, *(int(code) for code in codes if code.isdecimal())}))
         self.draft.knows(section.location("restart"), "processes.availability.restart", policy, RESTARTS)
         wait_s, max_restarts = self._number(section, "backoff_seconds", 0), self._number(section, "max_restarts", 0)
         if policy == "exit_on_failure":
@@ -411,7 +427,13 @@ class _Process:
         limit_s = ready_times["delay"] + ready_times["every"] * ready_times["failures"]
         probes: dict[str, Any] = {"ready": {**ready, **({"within": duration_text(limit_s)} if limit_s > 60 else {})}}
         if pattern := self.entry.text("ready_log_line"):
-            probes["ready"] = {"log": escape(pattern)}
+            probes["ready"] = {"log": escape(_SPECIAL.sub(r"\\\g<0>", pattern))}
+            text = (
+                "a process that does not log it within `ready.within` fails, whereas process-compose waits indefinitely"
+            )
+            self.draft.to_check(self.entry.location("ready_log_line"), "processes.ready_log_line", text)
+        elif health and not ready and health_times["delay"] > 1:  # health checks begin once the unit is ready
+            probes["ready"] = {"alive": duration_text(health_times["delay"])}
         times = health_times if health else ready_times
         if probe := health or (ready if can_restart else {}):
             probes["health"] = {**probe, "every": duration_text(times["every"]), "failures": times["failures"]}
@@ -432,6 +454,8 @@ class _Process:
             check["http"] = f"{parts.get('scheme') or 'http'}://{host}{port}/{path.removeprefix('/')}"
             if status := parts.get("status_code"):
                 check["status"] = status
+            for key in sorted(http.entries.keys() - _HTTP_KEYS):
+                self.draft.left_out(http.keys[key], f"processes.{name}.http_get.{key}")
             if "headers" in http.entries:
                 text = "request headers are not imported; add them to the check as `headers:`"
                 self.draft.left_out(http.keys["headers"], f"processes.{name}.http_get.headers", text)
@@ -443,6 +467,10 @@ class _Process:
                     check["exec"] = [self.file.shell, "-c", 'cd "$0" && exec "$@"', directory, *check["exec"]]
         if check and timeout_s != 1:
             check["timeout"] = duration_text(timeout_s)
+        if self._number(section, "success_threshold", 1) > 1:
+            key = f"processes.{name}.success_threshold"
+            self.draft.left_out(section.location("success_threshold"), key, "one successful check is enough")
+        section.report_unread()
         return check, times
 
     # -- values

@@ -40,6 +40,8 @@ def read(files: Sequence[ForeignFile], draft: Draft) -> None:
                 settings = _settings(draft, location, match[2].strip(), env)
                 if match[1] in PHASES:
                     draft.taken.add("release")
+                    text = f"outside a deployed app, it runs only with `hw run {match[1]}`"
+                    draft.to_check(location, match[1], text)
                     draft.task(match[1], {key: value for key, value in settings.items() if value}, location)
                 else:
                     settings["env"] = {"PORT": port, **settings["env"]}
@@ -48,6 +50,8 @@ def read(files: Sequence[ForeignFile], draft: Draft) -> None:
             elif line.strip() and not line.lstrip().startswith("#"):
                 draft.report.add(location, "invalid process declaration", "write `name: command`")
         draft.taken |= {"process type", "command", "PORT"}
+        text = "an exited process is restarted, as on Heroku, whereas foreman and honcho stop all processes"
+        draft.to_check(Location(file.path, 1), "all programs", text)
 
 
 def _settings(draft: Draft, location: Location, line: str, known: Collection[str]) -> dict[str, Any]:

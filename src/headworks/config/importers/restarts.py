@@ -1,4 +1,4 @@
-"""Converts another tool's retry limit to `restart:` settings.
+"""Converts another tool's restart rules to `restart:` settings, and reports the differences.
 
 Those tools count consecutive failed starts, whereas Headworks counts failures within a time window. The window must
 therefore span that many starts, and a successful start must reset the count.
@@ -6,8 +6,10 @@ therefore span that many starts, and a successful start must reset the count.
 Read next: `supervisord.py`.
 """
 
+from collections.abc import Sequence
 from typing import Any
 
+from headworks.config.importers.draft import Draft
 from headworks.foundation.durations import duration_text
 from headworks.model.specs import Restart
 
@@ -31,3 +33,26 @@ def restart_limit(retries: int, comes_up_s: float, wait_s: float = 1.0, factor: 
         "reset_after": "1s",
         "on_limit": "fail",
     }
+
+
+def unless_exit(expected: Sequence[int]) -> dict[str, Any]:
+    """Restart after any other exit. `on-failure` would take a SIGTERM from elsewhere for a clean exit."""
+    return {"policy": "always", "prevent": list(expected)}
+
+
+def note_restarts(draft: Draft, default_limit: str = "") -> None:
+    """Report how the restarts of the draft's services differ. The old supervisor gives up after `default_limit`."""
+    for unit in (unit for unit in draft.units if unit.section == "services"):
+        restart = (draft.classes.get(unit.settings.get("class", ""), {}) | unit.settings).get("restart", "always")
+        restart = restart if isinstance(restart, dict) else {"policy": restart}
+        if restart.get("policy") == "never":
+            continue
+        if restart.get("factor") == 1:
+            text = "the first restart after a run of a second or more happens without the delay"
+            draft.to_check(unit.location, "restart delay", text)
+        if "on_limit" not in restart:
+            before = f"{draft.format.name} gives up after {default_limit} by default, whereas " if default_limit else ""
+            text = (
+                f"{before}a service that keeps failing is retried indefinitely, and less often; see `restart.on_limit`"
+            )
+            draft.to_check(unit.location, "restart limit", text)

@@ -66,14 +66,15 @@ class SourceMapping:
             return 1
         return int(text or 1)
 
-    def texts(self, name: str) -> list[ScalarNode]:
-        """Read a list of string nodes. A single string counts as a list of one."""
+    def texts(self, name: str, *, keeps_empty: bool = False) -> list[ScalarNode]:
+        """Read a list of string nodes. A single string counts as a list of one. An argument may be empty."""
         node = self.node(name)
         items = node.items if isinstance(node, SequenceNode) else [] if node is None else [node]
         invalid = [item for item in items if not isinstance(item, ScalarNode)]
         for item in invalid:
             self.draft.report.add(item.location, f"`{name}` must be a list of strings", 'example: ["one", "two"]')
-        return [item for item in items if isinstance(item, ScalarNode) and item.text]
+        keeps_empty &= isinstance(node, SequenceNode)
+        return [item for item in items if isinstance(item, ScalarNode) and (item.text or keeps_empty)]
 
     def maps(self, name: str) -> Iterator[MappingNode]:
         """Read a list of maps."""

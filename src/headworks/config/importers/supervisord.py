@@ -21,7 +21,7 @@ from headworks.config.importers import ini
 from headworks.config.importers.draft import Draft, ForeignFile, Format, read_file
 from headworks.config.importers.keys import NO_MEMORY_LIMIT, Key
 from headworks.config.importers.placeholders import Placeholders
-from headworks.config.importers.restarts import restart_limit
+from headworks.config.importers.restarts import note_restarts, restart_limit, unless_exit
 from headworks.config.importers.source import SourceMapping
 from headworks.config.reading.diagnostics import Location
 from headworks.config.reading.variables import concatenate, escape
@@ -46,7 +46,7 @@ KEYS = (
     Key("program.user", "services.*.user"),
     Key("program.umask", "services.*.umask"),
     Key("program.autostart", "services.*.trigger", "`false`: `manual`"),
-    Key("program.autorestart", "services.*.restart.policy", "`unexpected`: `on-failure`"),
+    Key("program.autorestart", "services.*.restart.policy", "`unexpected`: `always`, with `exitcodes` in `prevent`"),
     Key("program.exitcodes", "services.*.success_exit"),
     Key("program.startsecs", "services.*.ready.alive", "0 without `autorestart` becomes an `on-start` task"),
     Key("program.startretries", "services.*.restart.intensity", "more than 50 becomes unlimited"),
@@ -103,7 +103,7 @@ _LISTENED = {  # event types and the replacements for their listeners
 }
 PROGRAMS = ("program", "fcgi-program")
 TRUE, FALSE = ("yes", "true", "on", "1"), ("no", "false", "off", "0")
-NO_FILE = ("", "auto", "none", "off", "syslog", "/dev/null", "/dev/stdout", "/dev/stderr", "/dev/fd/1", "/dev/fd/2")
+NO_FILE = ("", "auto", "none", "off", "/dev/null", "/dev/stdout", "/dev/stderr", "/dev/fd/1", "/dev/fd/2")
 SIZES = {"kb": 1024, "mb": 1024**2, "gb": 1024**3}
 _EXPRESSION = re.compile(r"%(?:%|\((\w+)\)([-#0 +]*\d*)([a-z]))|%")
 
@@ -134,6 +134,8 @@ def read(files: Sequence[ForeignFile], draft: Draft) -> None:
     common.report_unread()
     if programs:
         draft.runs_twice(Location(files[0].path, 1), "supervisord", "run `supervisorctl shutdown`")
+        draft.note_environment(Location(files[0].path, 1))
+        note_restarts(draft, "4 failed starts")
     for settings in (*draft.classes.values(), *(unit.settings for unit in draft.units)):
         if dependencies := settings.get("depends_on"):
             settings["depends_on"] = dict.fromkeys((name for item in dependencies for name in numbered[item]), "ready")
@@ -389,11 +391,12 @@ class _Program:
         section = self.section
         autorestart, alive_s = _switch(section, "autorestart", "unexpected"), _number(section, "startsecs", 1)
         expected = [int(text) for text in section.text("exitcodes").split(",") if text.strip().isdecimal()] or [0]
-        restart: dict[str, Any] = {
-            "policy": "always" if autorestart in TRUE else "never" if autorestart in FALSE else "on-failure"
-        }
-        if autorestart == "unexpected" and 0 not in expected:
-            restart["force"] = [0]
+        restart: dict[str, Any] = {"policy": "always" if autorestart in TRUE else "never"}
+        if autorestart == "unexpected":
+            restart = unless_exit(expected)
+        if autorestart not in TRUE and alive_s:
+            text = "`restart:` also applies to an exit within `startsecs`, which supervisord always retries"
+            section.draft.to_check(section.location("autorestart"), "program.autorestart", text)
         if "startretries" in section.mapping.entries and autorestart not in FALSE:
             restart |= restart_limit(int(_number(section, "startretries", 3)), alive_s)
         ready = {"spawned": True} if not alive_s else {"alive": duration_text(alive_s)} if alive_s != 1 else {}
@@ -423,7 +426,10 @@ class _Program:
             file = self.section.mapping.get(f"{stream}_logfile")
             size = _size(self.section, f"{stream}_logfile_maxbytes")
             backups = int(_number(self.section, f"{stream}_logfile_backups", 10))
-            if isinstance(file, ScalarNode) and file.text.lower() in NO_FILE:
+            target = file.text.lower() if isinstance(file, ScalarNode) else None
+            if target == "syslog":
+                self.section.draft.left_out(self.section.location(f"{stream}_logfile"), f"program.{stream}_syslog")
+            if target in (*NO_FILE, "syslog"):
                 self.section.asked.add(f"{stream}_logfile")
             elif size and not (stream == "stderr" and _switch(self.section, "redirect_stderr", "false") in TRUE):
                 kept += size * (1 + backups)

@@ -19,6 +19,7 @@ from headworks.config.importers.unit_files import Directive, UnitFile, is_true, 
 from headworks.config.reading.variables import escape
 from headworks.foundation.durations import duration_text
 
+START_LIMIT_BURST = "5"  # systemd's default
 FOREVER = "365d"  # for `infinity`
 DIRECTORIES = {  # directories that systemd creates for a service: (parent, environment variable)
     "RuntimeDirectory": ("/run", "RUNTIME_DIRECTORY"),
@@ -193,6 +194,8 @@ class _Service:
         start_timeout = unit.last("TimeoutStartSec") or unit.last("TimeoutSec")
         if kind.startswith("notify"):
             result["ready"] = {"notify": self._timeout(start_timeout) if start_timeout else "90s"}
+        if (remains := unit.last("RemainAfterExit")) and is_true(remains.value):
+            self.draft.left_out(remains.location, remains.name, "a service whose program has exited is not active")
         if watchdog := unit.last("WatchdogSec"):
             result["watchdog"] = "" if watchdog.value == "0" else self._duration(watchdog)
         reload = self._lines("ExecReload")
@@ -200,6 +203,8 @@ class _Service:
             result["reload"] = unit.text("ReloadSignal", "HUP").removeprefix("SIG")
         elif reload and (kill := _KILL.fullmatch(reload[0].shell().replace('"', ""))):
             result["reload"] = _signal(kill["signal"] or "TERM")
+            if reload[1:]:
+                self.draft.left_out(reload[1].location, "ExecReload", "only the signal of the first line is sent")
         elif reload:
             self.draft.left_out(
                 reload[0].location,
@@ -216,7 +221,8 @@ class _Service:
             restart |= self._backoff(wait)
         burst = unit.text("StartLimitBurst")
         span = unit.last("StartLimitIntervalSec") or unit.last("StartLimitInterval")
-        if burst.isdigit() and int(burst) and (span is None or span.value != "0"):
+        burst = burst or (START_LIMIT_BURST if span else "")
+        if burst.isdigit() and int(burst) and (span is None or self._duration(span) != duration_text(0)):
             restart |= {"intensity": f"{burst} in {self._duration(span) if span else '10s'}", "on_limit": "fail"}
         for name, key in (("RestartPreventExitStatus", "prevent"), ("RestartForceExitStatus", "force")):
             if codes := self._codes(name):
@@ -238,11 +244,13 @@ class _Service:
         return result
 
     def _backoff(self, first: Directive) -> dict[str, Any]:
-        """The restart backoff, which is constant unless the unit sets `RestartMaxDelaySec`."""
+        """The restart backoff, which is constant unless the unit sets `RestartSteps` and `RestartMaxDelaySec`."""
         longest = self.unit.last("RestartMaxDelaySec")
-        self.unit.asked.add("RestartSteps")
-        growth = {"backoff_max": self._duration(longest)} if longest else {"factor": 1}
-        return {"backoff": self._duration(first), **growth}
+        steps = self.unit.last("RestartSteps")
+        if not (longest and steps) or steps.value == "0":
+            return {"backoff": self._duration(first), "factor": 1}
+        self.draft.to_check(steps.location, steps.name, "the delay doubles up to its maximum; see `restart.factor`")
+        return {"backoff": self._duration(first), "backoff_max": self._duration(longest)}
 
     # -- values
 

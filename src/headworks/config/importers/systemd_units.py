@@ -18,6 +18,7 @@ from headworks.config.importers.calendar_events import cron_trigger
 from headworks.config.importers.draft import Draft, ForeignFile, Format, read_file
 from headworks.config.importers.exec_lines import command
 from headworks.config.importers.keys import NO_MEMORY_LIMIT, Key
+from headworks.config.importers.restarts import note_restarts
 from headworks.config.importers.systemd_chains import chain, pulled_in, starts_before
 from headworks.config.importers.systemd_service import preparations, settings, span, wants
 from headworks.config.importers.unit_files import (
@@ -86,6 +87,8 @@ KEYS = (
     Key("StandardOutput", "", "output is captured automatically; view it with `hw logs NAME`"),
     Key("StandardError", "", "output is captured automatically; view it with `hw logs NAME`"),
     Key("SyslogIdentifier", "", "output is captured automatically; view it with `hw logs NAME`"),
+    Key("SendSIGKILL", "", "a program that outlasts `stop.grace` is always killed"),
+    Key("BusName", "", "the service is ready after a second, not when it has this name; see `ready:`"),
     Key("ProtectSystem", "", _SANDBOX),
 )
 _GROUPS = (  # directives that share a remark
@@ -110,14 +113,14 @@ _GROUPS = (  # directives that share a remark
     (re.compile(r"(Load|Set|Import)Credential.*"), "use `${file:PATH}` or `${secret:NAME}` in `env:`"),
     (re.compile(r"(Condition|Assert).*"), "start conditions are not checked"),
     (
-        re.compile(r"OnFailure.*"),
+        re.compile(r"OnFailure.*|(StartLimit|Failure)Action"),
         "add a task with `trigger: {after: {NAME: failed}}` and a command such as `hw alert mail`",
     ),
 )
 # Directives that are dropped silently, such as boot ordering and timer accuracy.
 _QUIET = re.compile(
-    r"WantedBy|RequiredBy|Also|Alias|DefaultInstance|DefaultDependencies|SendSIGKILL|GuessMainPID|NotifyAccess|"
-    r"Description|AccuracySec|RemainAfterExit|RemainAfterElapse|FixedRandomDelay|Unit|BusName|StartLimitAction|SyslogLevel.*|Standard(Output|Error)\|"
+    r"WantedBy|RequiredBy|Also|Alias|DefaultInstance|DefaultDependencies|GuessMainPID|NotifyAccess|"
+    r"Description|AccuracySec|RemainAfterExit|RemainAfterElapse|FixedRandomDelay|Unit|SyslogLevel.*"
 )
 # System units, which start before a platform installed with `hw install-service`.
 _NOT_WAITED_FOR = re.compile(
@@ -128,6 +131,7 @@ _ALLOWED_VALUES = {  # systemd ignores a line with any other value, or with a tr
     "Restart": ("no", "always", "on-success", "on-failure", "on-abnormal", "on-abort", "on-watchdog"),
     "KillMode": ("control-group", "mixed", "process", "none"),
 }
+_DEFAULTS = {("SendSIGKILL", "yes"), ("SendSIGKILL", "true"), ("StartLimitAction", "none")}
 _SWITCHES = ("Persistent", "RemainAfterExit", "Accept", "PermissionsStartOnly")
 _FOLLOWED = {"BindsTo": "end", "Requires": "stop", "PartOf": "stop"}
 _REQUIRED = ("Requires", "BindsTo", "Requisite")  # a timer-activated service fails without these
@@ -170,7 +174,7 @@ def read(files: Sequence[ForeignFile], draft: Draft) -> None:
             continue
         extra = {
             "trigger": triggers[name][0] if len(triggers[name]) == 1 else triggers[name],
-            "depends_on": _conditions(unit, needs[name], tasks, later),
+            "depends_on": _conditions(unit, needs[name], tasks, later, draft),
             "listen": activation.listen(_sockets(starters, name), draft, is_task=name in tasks),
         }
         for other in (item for item, target in watches.items() if target == name and name not in tasks):
@@ -180,6 +184,7 @@ def read(files: Sequence[ForeignFile], draft: Draft) -> None:
         _report_unread(unit, draft)
     for starter in (item for group in starters.values() for item in group):
         _report_unread(starter, draft)
+    note_restarts(draft, "5 starts in 10 seconds")
 
 
 def _starters(
@@ -355,15 +360,21 @@ def _report_missing(unit: UnitFile, known: Collection[str], draft: Draft) -> Non
             draft.left_out(location, name, f"not imported; {advice}")
 
 
-def _conditions(unit: UnitFile, needs: Sequence[str], tasks: set[str], later: Collection[str]) -> dict[str, Any]:
+def _conditions(
+    unit: UnitFile, needs: Sequence[str], tasks: set[str], later: Collection[str], draft: Draft
+) -> dict[str, Any]:
     """The unit's `depends_on:`. `later` lists the tasks that are started by triggers."""
     conditions: dict[str, Any] = {}
+    required = {name for key in _REQUIRED for name, _ in names(unit.all(key))}
     if unit.name in later:  # its other dependencies only order the boot
-        needs = [name for name in needs if any(name in dict(names(unit.all(key))) for key in _REQUIRED)]
+        needs = [name for name in needs if name in required]
     for name in (name for name in needs if name not in later):  # a triggered task may run much later
         follows = [follow for key, follow in _FOLLOWED.items() if name in dict(names(unit.all(key)))]
+        if name not in required and name not in tasks:
+            text = "the unit waits until its dependencies are ready, whereas systemd also starts it if they fail"
+            draft.to_check(unit.location, "Wants and After", text)
         if name in tasks:
-            conditions[name.removesuffix(".service")] = "succeeded"
+            conditions[name.removesuffix(".service")] = "succeeded" if name in required else "completed"
         elif follows and unit.name not in tasks:
             conditions[name.removesuffix(".service")] = {"condition": "ready", "follow": follows[0]}
         else:
@@ -398,6 +409,7 @@ def _report_unread(unit: UnitFile, draft: Draft) -> None:
             _QUIET.fullmatch(directive.name)
             or directive.value in ("journal", "inherit", "null")
             or directive.name.startswith("X-")
+            or (directive.name, directive.value) in _DEFAULTS
         ):
             continue
         text = next((text for pattern, text in _GROUPS if pattern.fullmatch(directive.name)), "")

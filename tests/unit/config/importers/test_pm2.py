@@ -15,7 +15,7 @@ def test_instance_counts_can_leave_cpus_free(
     monkeypatch.setattr(os, "cpu_count", lambda: 8)
     file = tmp_path / "ecosystem.config.js"
     file.write_text(f"module.exports = {{apps: [{{name: 'web', script: 'web.js', instances: {instances}}}]}}")
-    cluster = f"command: [node, -e, '${{cluster}}', '{count}', web.js]"
+    cluster = f"command: [node, -e, '${{cluster}}', '{count}', --, web.js]"
     assert (cluster if count != "1" else "command: [node, web.js]") in convert(file).text
 
 
