@@ -137,7 +137,7 @@ class Column:
         if (text := cell.strip()) in self._nulls:
             return None
         if self.is_string:
-            return text[2:-1] if text[0] == "=" and IDENTIFIER.fullmatch(text) else cell
+            return text[2:-1] if text[0] == "=" and IDENTIFIER.fullmatch(text) else text
         if self.is_missing(text):
             return None
         if self.kind == "boolean" and not self.is_declared:

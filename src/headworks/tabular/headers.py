@@ -7,6 +7,7 @@ such data are *labels*: titles, units, or the names of devices. Called by `layou
 import re
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
+from itertools import islice
 from typing import NamedTuple
 
 from headworks.errors import Refused
@@ -14,6 +15,7 @@ from headworks.model.signals.validity import OUTAGE_MARKERS
 from headworks.tabular.columns import BLANKS, MISSING
 
 EVIDENCE_ROWS = 5
+TAIL_ROWS = 25  # enough to reach above a footer
 CHOICES_MAX = 4
 _MONTH = "(?:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*"
 _TIME = re.compile(
@@ -48,7 +50,7 @@ class _Data:
 
     def __init__(self, rows: Sequence[Row]) -> None:
         length = usual_length(rows)
-        last = [cells for _, cells in rows[-EVIDENCE_ROWS:] if len(cells) == length and has_values(cells)]
+        last = _last_data(rows, length)
         columns = [[cell.strip() for cell in column if _is_filled(cell)] for column in zip(*last, strict=True)]
         self.time = next((index for index, cells in enumerate(columns) if _mostly(is_time, cells)), None)
         self.numbers = {index for index, cells in enumerate(columns) if _mostly(_NUMBER_OR_TIME.fullmatch, cells)} - {
@@ -62,7 +64,9 @@ class _Data:
         return has_values(cells) if self.time is None else is_time(cells[self.time])
 
     def is_units(self, cells: list[str]) -> bool:
-        """A row of data may have a text such as `A`, but not in place of its numbers."""
+        """A row of data may have a text such as `A`, but not in place of its numbers. Dashes stand for no unit."""
+        if self.time is not None and not "".join(cells).strip("- "):
+            return True
         filled = _filled(cells)
         units = {index for index in filled if _UNIT.fullmatch(cells[index].strip())} - self.texts
         has_enough = len(units) > bool(filled & self.texts)
@@ -80,6 +84,13 @@ class _Data:
     def title_count(self, cells: list[str]) -> int:
         """The number of different titles, besides that of the time."""
         return len({cell.strip() for index, cell in enumerate(cells) if index != self.time} - {""})
+
+
+def _last_data(rows: Sequence[Row], length: int) -> list[list[str]]:
+    """The last rows with a time, because a footer has numbers too. If there are none, those with a number."""
+    tail = [cells for _, cells in reversed(rows[-TAIL_ROWS:]) if len(cells) == length]
+    timed = list(islice((cells for cells in tail if any(map(is_time, cells))), EVIDENCE_ROWS))
+    return timed or list(islice(filter(has_values, tail), EVIDENCE_ROWS))
 
 
 def find_header(rows: Sequence[Row], *, is_first: bool, has_times: bool) -> Header:
@@ -112,7 +123,8 @@ def _find_titles(rows: Sequence[Row], data: _Data) -> int:
     line, cells = rows[first]
     if has_values(cells):
         names = ",".join(f"column_{number}" for number in range(1, width + 1)) if width <= 30 else "a,b,c"
-        start = f"--data-line {line} " if line > 1 else ""
+        data_line = line if data.time is None else rows[data.start][0]
+        start = f"--data-line {data_line} " if data_line > 1 else ""
         hint = f"name the columns with `{start}--columns {names}`, or confirm the header with `--header-line {line}`"
         raise Refused(f"line {line} looks like data rather than a header", hint=hint)
     is_set_apart = not first or rows[first - 1][0] < line - 1
@@ -130,8 +142,10 @@ def _could_be_titles(cells: list[str], data: _Data, width: int) -> bool:
         return data.has_words_for_numbers(cells) and data.title_count(cells) == width > 1 and not data.is_units(cells)
     if data.is_units(cells):
         return False
-    titles_all_columns = data.title_count(cells) == width - 1 and bool(data.numbers & _filled(cells))
-    return data.has_time_title(cells) or data.has_words_for_numbers(cells) or titles_all_columns
+    if not data.numbers:  # any row of text could be data
+        return any(_TIME_TITLE.match(cell.strip()) for cell in cells[data.time : data.time + 1])
+    has_titles = data.has_time_title(cells) or data.has_words_for_numbers(cells) or data.title_count(cells) == width - 1
+    return has_titles and bool(data.numbers & _filled(cells))
 
 
 def _choose(rows: Sequence[Row], candidates: list[int], data: _Data) -> int:

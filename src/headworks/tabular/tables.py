@@ -65,6 +65,6 @@ def _read(file: io.BytesIO, options: CsvOptions, is_string: Callable[[str], bool
 
 def with_address_options(hint: str) -> str:
     """Spell the command-line options in a hint as options of an address."""
-    hint = re.sub(r"(?<=\d) --([a-z]+)-line (?=\d+`)", r"&\1_line=", hint)
+    hint = re.sub(r"(?<=-line )(\d+) --([a-z-]+) ", lambda match: f"{match[1]}&{match[2].replace('-', '_')}=", hint)
     hint = re.sub(r"(--[a-z-]+) (?=N\b|a,b)|(?<=`)(--[a-z-]+) ", lambda match: f"{match[1] or match[2]}=", hint)
     return re.sub(r"--([a-z-]+)", lambda match: f"?{match[1].replace('-', '_')}", hint)

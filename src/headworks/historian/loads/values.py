@@ -54,6 +54,7 @@ class FieldReader:
         self.marker_in_text = ""  # an example
         self._converter, self._converted = Converter(rule, zone, self._refuse), ""
         self._is_inferred = not rule.type and stored is None
+        self._trims_text = bool(options.delimiter)
         self._keeps_strings = self._is_inferred and not options.delimiter
 
     @property
@@ -117,7 +118,8 @@ class FieldReader:
             )
         texts = self._texts(cells)
         if self.is_text:
-            return pc.replace_substring_regex(pc.if_else(texts.is_null(), None, cells), r'^="(\d+)"$', r"\1")
+            texts = texts if self._trims_text else pc.if_else(texts.is_null(), None, cells)
+            return pc.replace_substring_regex(texts, r'^="(\d+)"$', r"\1")
         if self._needs_converter:
             return self._declared(texts)
         if self.rule.type or self.column.kind == "number":

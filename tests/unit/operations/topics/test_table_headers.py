@@ -62,6 +62,7 @@ READERS = pytest.mark.parametrize("read", [loaded, imported, followed])
     [
         "time,flow,heat\n,m3/h,°C\n",
         "time,flow,heat\nlocal,Nm3,ppt\n,Avg,Smp\n",
+        "time,flow,heat\n,-,-\n",
         "Logger,A7,North\ntime,flow,heat\n",
         "Serial,17,4\nSite,North,Hall\n\nDate Time,flow,heat\n",
         f"{INVERTER}DD.MM.YYYY hh:mm:ss,[Wh],[W]\n",
@@ -150,3 +151,34 @@ def test_the_options_of_a_followed_file_match_titles_in_any_case():
     assert followed("HEAT,Flow\n20,1.5\n21,2.5\n", columns="flow,heat") == ROWS
     reader = RowReader(parse_address("file:/a.csv"), fields={"litres": "flow float * 1000"})
     assert list(reader.layout(b"HEAT,Flow\n20,1.5\n").names) == ["HEAT", "flow"]
+
+
+@READERS
+def test_spaces_around_a_text_are_dropped(read):
+    assert [row["note"] for row in read("time, note\n2026-03-02 08:00, ok\n2026-03-02 08:15, shut \n")] == [
+        "ok",
+        "shut",
+    ]
+
+
+def test_a_remedy_with_two_options_is_spelled_as_an_address():
+    with pytest.raises(Refused) as raised:
+        followed(f"Logger\n\n{DATA}")
+    assert "`?data_line=3&columns=column_1,column_2,column_3`" in raised.value.hint
+
+
+def test_the_remedy_for_a_table_without_titles_skips_its_notes():
+    content = f"#,Series,0,Flow\n#,Series,1,Heat\n{DATA}"
+    with pytest.raises(Refused) as raised:
+        imported(content)
+    assert "`--data-line 3 --columns column_1,column_2,column_3`" in raised.value.hint
+
+
+def test_a_long_footer_does_not_hide_the_units():
+    footer = "".join(f"{label},1,2\n" for label in ("Min", "Max", "Mean", "Count", "Total"))
+    assert without_time(loaded(f"time,flow,heat\nunit,Nm3,ppt\n{DATA}{footer}")) == ROWS
+
+
+def test_a_remark_about_a_date_is_no_title():
+    table = read_table(b"name,since\npump,no date\nfan,2026-03-02\nvalve,2026-03-03\n", {})
+    assert (table.names, len(list(table.rows))) == (["name", "since"], 3)
