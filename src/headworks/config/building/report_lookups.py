@@ -64,7 +64,7 @@ def _lookup(declared: Declared, path: KeyPath, name: str, address: Address) -> L
         }
         if not 0 < len(rows) <= LOOKUP_ROWS_MAX:
             raise Refused(f"it has more than {LOOKUP_ROWS_MAX:,} rows" if rows else "it has no rows")
-        strings = csv_options(address.options).strings
+        strings = csv_options(address.options).with_titles(names).strings
         dated = [column for column in names if column not in strings and _has_dates(rows, column)]
         is_timed = {column: _convert_dates(rows, column, parse_zone(declared.zone)) for column in dated}
     except Refused as error:

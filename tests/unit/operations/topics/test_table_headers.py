@@ -117,6 +117,10 @@ def test_an_accounting_negative_does_not_become_text(cell):
     assert cell in row and "leading minus sign" in row
 
 
+def test_full_width_digits_do_not_become_text():
+    assert "full-width digits" in followed("time,flow\n08:00,1.5\n08:01,\uff12\uff0e\uff15\n")[1]
+
+
 def test_a_text_column_may_have_a_number_in_parentheses():
     assert followed("time,note\n08:00,see\n08:01,(2)\n")[1]["note"] == "(2)"
 

@@ -13,6 +13,7 @@ from headworks.model.signals.device_values import NUMBER_CHARS_MAX
 from headworks.tabular.columns import ACCOUNTING_NEGATIVE, IDENTIFIER, possible_numbers
 
 EXPONENT_MAX = 300
+_WIDE_NUMBER = re.compile("[-\\uff0d]?[\\uff10-\\uff19]+[.\\uff0e][\\uff10-\\uff19]+")
 _SEPARATED = re.compile("[.,]")
 
 
@@ -45,6 +46,8 @@ def check_notation(name: str, text: str, others: Callable[[str], Iterable[str]])
 
     `(2)` may be a footnote, so it counts only among numbers.
     """
+    if not text.isascii() and _WIDE_NUMBER.fullmatch(text):
+        raise ValueError(f"{text[:80]} in the column {name!r} is not a number, because it has full-width digits")
     if not ACCOUNTING_NEGATIVE.fullmatch(text):
         return
     if _SEPARATED.search(text) or any(possible_numbers(cell.strip(), ".,") for cell in others(name)):

@@ -242,7 +242,7 @@ class RowReader:
             if name
         }
         for name, value in fields.items():
-            if type(value) is str and value[-1] in ")-\u2212":
+            if type(value) is str and (value[-1] in ")-" or not value.isascii()):
                 check_notation(name, value, evidence.column)
         return Row(line.end, encode_exact(_date_time(layout.names, cells) | fields), "", line.is_cut)
 
