@@ -66,6 +66,16 @@ def test_the_signature_in_githubs_documentation_is_accepted() -> None:
     assert not signature_problem("github", "It's a Secret to Everybody", headers, b"Hello, World!", 0)
 
 
+def test_senders_that_gave_up_raise_a_warning_until_one_is_admitted(monkeypatch):
+    with webhook("webhook:/in", monkeypatch) as (send, records):
+        with monkeypatch.context() as closed:
+            closed.setattr("headworks.foundation.local_users.owner", lambda _: None)
+            assert [send("/in", b"1") for _ in range(3)] == [403] * 3
+        assert "did not wait for the response" in send.source.warning
+        assert send("/in", b"2") == 200
+        assert (send.source.warning, len(records)) == ("", 1)
+
+
 def test_repeated_denials_at_the_webhooks_path_raise_a_warning_that_expires(monkeypatch):
     with webhook(f"webhook:/in?token={SECRET}", monkeypatch) as (send, _):
         assert {send(path) for path in ("/in", "/in", "/admin", "/login")} == {401}

@@ -36,6 +36,7 @@ from support.docs import ROOT
 from support.ports import free_port
 from support.recipes import environment_of, service_site
 from support.relay import relay
+from support.secret_commands import set_secret
 from support.shipped_recipes import declare
 from support.waiting import wait_for
 
@@ -59,7 +60,7 @@ def example(plc_port: int) -> Any:
 
 
 def relayed_stages(stages: dict[str, Any], env: dict[str, str], via_relay: Callable[[str], str]) -> dict[str, Any]:
-    bucket = f"{env['AWS_ACCESS_KEY_ID']}:{env['AWS_SECRET_ACCESS_KEY']}@files"
+    bucket = f"{env['AWS_ACCESS_KEY_ID']}:${{secret:lake}}@files"
     targets = [
         f"{via_relay(env['DATABASE_URL'])}?table=averages2",
         f"parquet:s3://{bucket}/averages2/?every=3s&endpoint={via_relay(env['AWS_ENDPOINT_URL_S3'])}",
@@ -186,10 +187,14 @@ def test_both_targets_match_the_topic_after_faults() -> None:
         env, relays = environment_of(here, "devices"), []
 
         def via_relay(url: str) -> str:
-            port = urlsplit(url).port
+            port, password = urlsplit(url).port, urlsplit(url).password
+            if password:
+                set_secret(here, f"relay{len(relays)}", password).good()
+                url = url.replace(password, f"${{secret:relay{len(relays)}}}")
             relays.append(asyncio.run_coroutine_threadsafe(stack.enter_async_context(relay(port)), loop).result())
             return url.replace(f"127.0.0.1:{port}", f"127.0.0.1:{relays[-1].port}")
 
+        set_secret(here, "lake", env["AWS_SECRET_ACCESS_KEY"]).good()
         config["stages"] |= relayed_stages(config["stages"], env, via_relay)
         up(here, config)
         wait_for(lambda: all("subscribed" in here.hw("logs", name).out for name in ("sensors", "sensors2")))

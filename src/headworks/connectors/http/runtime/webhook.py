@@ -58,6 +58,7 @@ BACKLOG = 4096
 BODY_S = 30.0
 RETRY = {"Retry-After": "5"}
 _FULL = "the buffer for requests in progress is full"
+_UNIDENTIFIED = "the webhook has denied requests whose senders did not wait for the response"
 DENIALS_REPORTED = 3
 DENIALS_PERIOD_S = 3600.0
 
@@ -99,6 +100,7 @@ class WebhookSource(LiveSource):
         self._is_available = True
         self._buffered_bytes = 0
         self._denied_at = deque[float](maxlen=DENIALS_REPORTED)
+        self._unidentified_count = 0  # since the last local sender that was admitted
         self._warned_at = 0.0
         self._fields: Interpreter | None = None  # only the server's thread uses it
         if route.spec.fields:
@@ -199,6 +201,12 @@ class WebhookSource(LiveSource):
         if len(self._denied_at) == DENIALS_REPORTED and now - self._denied_at[0] < DENIALS_PERIOD_S:
             self._warn(f"the webhook has repeatedly denied requests within the last hour: {reason}")
 
+    def _note_unidentified(self, reason: str) -> None:
+        """The sender has closed its connection. If it only timed out, its next request ends the warning."""
+        self._unidentified_count += 1
+        if self._unidentified_count >= DENIALS_REPORTED:
+            self._warn(f"{_UNIDENTIFIED}: {reason}")
+
     def _warn(self, warning: str) -> None:
         with self._changed:
             self.warning = warning
@@ -238,13 +246,21 @@ class WebhookSource(LiveSource):
         headers = request.headers
         if "origin" in headers or (request.method == "GET" and "sec-fetch-site" in headers):
             raise HTTPException(403, "requests from browsers require a webhook with a token")
+        caller = caller_of(request.scope)
         try:
-            self._local_users.check(caller_of(request.scope))
+            self._local_users.check(caller)
         except Denied as error:
             reason = f"{error.message}; give the webhook a `token`, or {error.hint}"
-            if self._serves(request):
+            if self._serves(request) and caller.uid is None:
+                self._note_unidentified(reason)
+            elif self._serves(request):
                 self._note_denial(reason)
             raise HTTPException(403, reason) from None
+        if self._unidentified_count:
+            self._unidentified_count = 0
+            with self._changed:
+                if self.warning.startswith(_UNIDENTIFIED):
+                    self.warning = ""
 
     def _is_credential(self, parameter: str) -> bool:
         return parameter in self._token_parameters() or is_credential_name(parameter)
