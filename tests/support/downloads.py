@@ -49,11 +49,12 @@ SOURCES = {
         *(partial(conda.channel, package) for package in CONDA),
         partial(conda.jars, "kafka"),
     ],
-    "Maven Central": [apache.why_not],
+    "Maven Central": [apache.why_not, foreign_clients.fetch_pgjdbc],
     "PyPI": [cpppo_server.fetch, snap7_server.fetch],
     "npm": [
         accessibility.axe_core,
         foreign_clients.fetch_kafkajs,
+        foreign_clients.fetch_node_postgres,
         node_bacnet.fetch,
         node_opcua.fetch,
         *(partial(javascript.tool, name) for name in javascript.TOOLS),

@@ -1,4 +1,4 @@
-"""Kafka clients in other languages, fetched into build/clients/ on first use.
+"""Kafka and SQL clients in other languages, fetched into build/clients/ on first use.
 
 client = fetch_kafkajs()              None if it is unavailable
 client.run("127.0.0.1:9092")          the output of its journey in tests/clients/broker/programs/
@@ -30,6 +30,8 @@ JAVAC = ("javac", *(f"-J{option}" for option in QUICK_JAVA))
 QUICK_GO = ("-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w")
 KAFKAJS = "kafkajs@2.2.4"
 PLATFORMATIC = "@platformatic/kafka@1.35.0"
+NODE_POSTGRES = "pg@8.23.1"
+PGJDBC = "42.7.15"
 FLINK = {"flink-clients": "2.2.1", "flink-connector-base": "2.2.1", "flink-connector-kafka": "5.0.0-2.2"}
 FRANZ_GO = ("github.com/twmb/franz-go@v1.22.3", "github.com/twmb/franz-go/pkg/kadm@v1.20.0")
 
@@ -95,6 +97,20 @@ def fetch_node_package(package: str) -> Path | None:
     folder = CACHE / package.replace("/", "-")
     is_there = _fetched(folder, ["npm", "install", "--no-audit", "--no-fund", "--ignore-scripts", package])
     return folder if is_there else None
+
+
+def fetch_node_postgres() -> Path | None:
+    """The directory that contains its `node_modules`."""
+    return fetch_node_package(NODE_POSTGRES)
+
+
+def fetch_pgjdbc() -> Path | None:
+    """The jar of PostgreSQL's JDBC driver."""
+    folder = CACHE / f"pgjdbc-{PGJDBC}"
+    folder.mkdir(parents=True, exist_ok=True)
+    (folder / "pom.xml").write_text(pom("org.postgresql", {"postgresql": PGJDBC}))
+    is_there = _fetched(folder, ["mvn", "-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=."])
+    return folder / f"postgresql-{PGJDBC}.jar" if is_there else None
 
 
 def fetch_python_package(requirement: str, *options: str) -> Path | None:

@@ -15,5 +15,6 @@ A worker runs one statement at a time in `historian/queries/engine.py`:
 
 worker.py      runs a job, and encodes and redacts its rows
 dialect.py     rewrites the syntax tree: parameters, schemas and PostgreSQL's own syntax
+agreement.py   makes functions and operators mean what they do in PostgreSQL, or refuses them
 catalog.py     the system tables and functions that clients use, as declared in `catalog.sql`
 """

@@ -19,6 +19,13 @@ SYSTEM_SCHEMAS = ("pg_catalog", "information_schema")
 LISTING_S = 30.0  # for which columns are cached, because a tool sends many queries for them
 FIRST_OID = 16384  # lower ones belong to PostgreSQL
 Columns = list[tuple[str, str]]  # names and DuckDB's types
+_CATEGORIES = {
+    "B": "bool",
+    "N": "int.|float.|numeric|oid",
+    "S": "text|name|.*char",
+    "D": "date|time.*",
+    "T": "interval",
+}
 _DEFINITION = re.compile(r'^(?:create|set) \w+ (?:\w+\.)?"?(\w+).*?;$', re.MULTILINE | re.DOTALL)
 
 
@@ -61,7 +68,7 @@ class SystemCatalog:
         inputs: dict[str, Callable[[], object]] = {
             "listed_tables": self._listed_tables,
             "listed_columns": lambda: self._listed_columns(warn),
-            "listed_types": lambda: [kind._asdict() for kind in TYPES],
+            "listed_types": lambda: [kind._asdict() | {"category": _category(kind.name)} for kind in TYPES],
             "listed_settings": lambda: settings,
         }
         if needed:
@@ -93,6 +100,11 @@ class SystemCatalog:
         if is_first:
             self._listed_at = time.monotonic()
         return rows
+
+
+def _category(type_name: str) -> str:
+    """DBeaver chooses by the category how to show a value."""
+    return next((letter for letter, names in _CATEGORIES.items() if re.fullmatch(names, type_name)), "U")
 
 
 def _oid(*names: str) -> int:

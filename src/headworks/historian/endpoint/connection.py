@@ -16,7 +16,7 @@ MESSAGE_BYTES_MAX = 256 << 10
 PREPARED_MAX, PORTALS_MAX = 1000, 16  # of a connection
 PREPARED_BYTES_MAX = 4 << 20
 SEND_BYTES = 64 << 10
-STALLED_S = 60.0  # a client that reads nothing for this long is disconnected
+STALLED_S = 60.0  # after which a client that reads nothing is disconnected, and an unread result is discarded
 ABANDONED_CHECK_S = 1.0
 
 
@@ -89,6 +89,31 @@ class Portal:
     formats: list[int] = field(default_factory=list)
     outcome: Outcome | None = None
     rows: Iterator[bytes] = field(default_factory=lambda: iter(()))
+    has_expired: bool = False
+    _expiry: asyncio.TimerHandle | None = None
+
+    def await_client(self) -> None:
+        """Keep the rows only for a while, because all connections share the space for results."""
+        self._expiry = asyncio.get_running_loop().call_later(STALLED_S, self._expire)
+
+    def resume(self) -> None:
+        """Keep the rows while they are sent. Raises if they are gone."""
+        if self.has_expired:
+            text = f"cannot return further rows: the client requested none for {STALLED_S:g} seconds"
+            raise Refused(text, hint="run the query again, and fetch more rows at a time", sqlstate="34000")
+        if self._expiry is not None:
+            self._expiry.cancel()
+
+    def release(self) -> None:
+        """Discard the remaining rows."""
+        if self._expiry is not None:
+            self._expiry.cancel()
+        self.rows = iter(())
+        self.spool.clear()
+
+    def _expire(self) -> None:
+        self.has_expired = True
+        self.release()
 
 
 class Connection:
@@ -218,7 +243,7 @@ class Connection:
     def _close_portals(self, *names: str) -> None:
         for name in names:
             if (portal := self._portals.pop(name, None)) is not None:
-                portal.spool.clear()
+                portal.release()
 
     async def _send_result(self, portal: Portal, rows_max: int) -> None:
         statement = portal.prepared.statement
@@ -226,15 +251,22 @@ class Connection:
             self._channel.send(message(b"C", strings(self._command(statement))) if statement.words else message(b"I"))
             return
         outcome = await self._start(portal, portal.prepared.described)
+        portal.resume()
         if statement.verb == "copy":
             await self._copy(portal, len(outcome.columns))
+            portal.release()
             return
         count = 0
         for row in islice(portal.rows, rows_max if rows_max > 0 else None):
             count += 1
             self._channel.send(HEADER.pack(b"D", len(row) + 4), row)
             await self._channel.flush(SEND_BYTES)
-        self._channel.send(message(b"s") if 0 < rows_max == count else message(b"C", strings(f"SELECT {count}")))
+        if 0 < rows_max == count:
+            portal.await_client()
+            self._channel.send(message(b"s"))
+        else:
+            portal.release()
+            self._channel.send(message(b"C", strings(f"SELECT {count}")))
 
     async def _copy(self, portal: Portal, columns: int) -> None:
         """ADBC expects the signature in the same message as the first row."""
@@ -253,6 +285,8 @@ class Connection:
             self._prepared.clear()
         elif statement.verb == "deallocate":
             self._prepared.pop(unquoted(statement.words[-1]), None)
+        elif statement.words == ("close", "all"):
+            self._close_portals(*self._portals)
         return self._session.run(statement)
 
     async def _start(self, portal: Portal, described: list[int] | None) -> Outcome:
@@ -266,6 +300,7 @@ class Connection:
                 portal.spool.clear()
                 raise
             portal.rows = portal.spool.rows()
+            portal.await_client()
             self._channel.send(*map(protocol.warning, portal.outcome.warnings))
         return portal.outcome
 

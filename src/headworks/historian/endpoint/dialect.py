@@ -1,36 +1,45 @@
 """Rewrites the syntax tree of a client's query into one that `hw query` could run."""
 
-import re
 from collections.abc import Callable
+from copy import deepcopy
 from typing import Any
 
 import duckdb
 
 from headworks.errors import Denied, Refused
+from headworks.historian.endpoint.agreement import agree
 from headworks.historian.endpoint.catalog import SYSTEM_SCHEMAS, SystemCatalog
 from headworks.historian.endpoint.pool import Job
 from headworks.historian.endpoint.session import PUBLIC
 from headworks.historian.endpoint.values import Constant, array_elements
 from headworks.historian.queries.engine import CLIENT_SCHEMA, table_references
-from headworks.historian.queries.macros import replace, string, string_of
+from headworks.historian.queries.literals import number
+from headworks.historian.queries.macros import arguments_of, elements_of, replace, string, string_of, type_name
 from headworks.historian.queries.scan import expressions, nodes
 
 # Most others read files or change DuckDB's state.
-_TABLE_FUNCTIONS = {"resample", "unnest", "range", "generate_series", "json_each", "json_tree", "pg_timezone_names"}
+_TABLE_FUNCTIONS = {
+    *("resample", "unnest", "range", "generate_series", "json_each", "json_tree"),
+    *("pg_timezone_names", "pg_get_keywords"),
+}
 _TEXT_TYPES = {"name", "regtype", "regnamespace", "regproc"}
+_GENERATED = 2**64 - 1  # the location of a node that the parser has added
 _FUNCTION_COLUMNS = ("typreceive", "typsend")  # names here, which ADBC compares with the OID 0
-_NUMBER = re.compile(r"-?\d{1,38}(\.\d{1,38})?", re.ASCII)
 
 
 def rewrite(
     job: Job, catalog: SystemCatalog, warn: Callable[[str], None], database: duckdb.DuckDBPyConnection, tree: Any
 ) -> None:
     """Also creates the system tables and functions that the query uses."""
-    for node in reversed([*nodes(tree)]):  # children first
+    database.execute("set ieee_floating_point_ops = false")  # a division by zero fails
+    sql = job.sql.encode()
+    parts = [*nodes(tree)]
+    table_functions = {id(node["function"]) for node in parts if node.get("type") == "TABLE_FUNCTION"}
+    for node in reversed(parts):  # children first
         if node.get("type") == "TABLE_FUNCTION":
             _table_function(database, node)
         elif "class" in node:
-            _expression(database, node, job)
+            _expression(database, node, job, sql, is_table=id(node) in table_functions)
     tree["statements"][0]["named_param_map"] = []
     for column in tree["statements"][0]["node"].get("select_list", ()):
         if catalog.declares(name := column.get("function_name", "").lower()):
@@ -41,15 +50,15 @@ def rewrite(
     catalog.create(database, {name.lower() for name in used}, job.settings, warn)
 
 
-def _expression(database: duckdb.DuckDBPyConnection, node: Any, job: Job) -> None:
+def _expression(database: duckdb.DuckDBPyConnection, node: Any, job: Job, sql: bytes, *, is_table: bool) -> None:
     kind = node["class"]
     if node.get("schema", "").lower() in SYSTEM_SCHEMAS:  # of a function or type
         node.update(schema="", qualified_name={"path": node["qualified_name"]["path"][-1:]})
     if kind == "PARAMETER":
-        number = int(node["identifier"]) if node["identifier"].isdecimal() else 0
-        if not 1 <= number <= len(job.parameters):
+        position = int(node["identifier"]) if node["identifier"].isdecimal() else 0
+        if not 1 <= position <= len(job.parameters):
             raise Refused(f"cannot run the query: the parameter ${node['identifier']} has no value", sqlstate="42P02")
-        _bind(database, node, job.parameters[number - 1])
+        _bind(database, node, job.parameters[position - 1])
     elif kind == "COLUMN_REF" and len(path := node["column_names"]) > 2:
         if len(path) > 3 and path[0] == job.settings["database"]:
             del path[0]
@@ -59,14 +68,20 @@ def _expression(database: duckdb.DuckDBPyConnection, node: Any, job: Job) -> Non
         replace(database, node, "$1", node["child"])
     elif kind == "TYPE" and node["type_name"].lower() in _TEXT_TYPES:
         node.update(type_name="varchar", qualified_name={"path": ["varchar"]})
-    elif kind == "CAST" and node["type_expr"].get("type_name", "").lower() == "regclass":
+    elif type_name(node) == "regclass":
         replace(database, node, "to_regclass($1)", node["child"])
+    elif type_name(node) == "list":
+        _array_cast(database, node, sql)
+    elif kind == "SUBQUERY" and node.get("comparison_type") == "COMPARE_EQUAL":
+        _any_as_in(database, node)
     elif node["type"] in ("COMPARE_EQUAL", "COMPARE_NOTEQUAL") and _name(node["left"]) in _FUNCTION_COLUMNS:
         replace(database, node["right"], "$1::varchar", dict(node["right"]))
     elif node.get("function_name") == "json_build_object":
         node.update(function_name="json_object", qualified_name={"path": ["json_object"]})
     elif node.get("function_name") == "unnest" and len(node["arguments"]) == 1:
         _array_literal(database, node["arguments"][0]["expression"])
+    elif not is_table:
+        agree(database, node, sql)
 
 
 def _name(node: Any) -> str:
@@ -84,12 +99,10 @@ def _bind(database: duckdb.DuckDBPyConnection, node: Any, constant: Constant) ->
             _bind(database, argument["expression"], Constant(element, duckdb_type))
     elif value is None:
         replace(database, node, f"null{cast}")
-    elif duckdb_type != "decimal":
-        replace(database, node, f"$1{cast}", string(value))
-    elif _NUMBER.fullmatch(value) and "." in value:  # a cast to DECIMAL would round to three digits
-        replace(database, node, "$1", string(value) | {"literal": {"kind": "NUMERIC", "text": value}})
+    elif duckdb_type == "decimal":
+        replace(database, node, "$1", number(database, value))
     else:
-        replace(database, node, "$1::hugeint" if _NUMBER.fullmatch(value) else "$1::double", string(value))
+        replace(database, node, f"$1{cast}", string(value))
 
 
 def _array_literal(database: duckdb.DuckDBPyConnection, node: Any) -> None:
@@ -99,6 +112,31 @@ def _array_literal(database: duckdb.DuckDBPyConnection, node: Any) -> None:
             _bind(database, node, Constant(array_elements(text)))
         except ValueError:
             raise Refused(f"cannot read {text[:40]!r} as an array", sqlstate="22P02") from None
+
+
+def _array_cast(database: duckdb.DuckDBPyConnection, node: Any, sql: bytes) -> None:
+    """Cast each element of a constant array, so that the rules for a single value apply to it."""
+    if (string_of(node["child"]) or "").startswith("{"):
+        _array_literal(database, node["child"])
+    elements = elements_of(node["child"])
+    for element in elements or ():
+        element_type = deepcopy(node["type_expr"]["children"][0])
+        cast = node | {"alias": "", "child": dict(element), "type_expr": element_type}
+        agree(database, cast, sql)
+        replace(database, element, "$1", cast)
+    if elements:
+        replace(database, node, "$1", node["child"])
+
+
+def _any_as_in(database: duckdb.DuckDBPyConnection, node: Any) -> None:
+    """The strings of an IN list take the type of its operand, as those of an array do in PostgreSQL."""
+    select = node["subquery"]["node"]
+    if select["type"] != "SELECT_NODE" or select["select_list"][0].get("query_location") != _GENERATED:
+        return  # the client's own subquery
+    call = select["select_list"][0]
+    if call.get("function_name") == "unnest" and (elements := elements_of(arguments_of(call)[0])):
+        replace(database, node, "$1 in (null, null)", node["child"])
+        node["children"][1:] = elements
 
 
 def _table_function(database: duckdb.DuckDBPyConnection, node: Any) -> None:

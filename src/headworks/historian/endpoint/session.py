@@ -40,6 +40,7 @@ _ACCEPTED = {
     "datestyle": r"iso\b.*",
     "intervalstyle": "postgres",
     "standard_conforming_strings": "on|true",
+    "ssl_renegotiation_limit": "0",  # Npgsql 4 sends it over TLS
     "authorization": "",  # connection pools reset it
 }
 _WITHOUT_EFFECT = re.compile(

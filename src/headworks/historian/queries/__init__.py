@@ -8,7 +8,8 @@ tables.py      resolves table names, and provides each table as local Parquet fi
 listing.py     lists the tables and their columns
 platform_tables.py  the signals, their current values and the alarm history
 resampled.py   the table function `resample`
-macros.py      PostgreSQL's date functions, such as `to_char`
+macros.py      PostgreSQL's functions, such as `to_char` and `format`
+literals.py    keeps quoted numbers from being rounded
 conversion.py  converts the records of a topic, which `history/topic_chunks.py` reads
 cache.py       stores converted records for later queries
 

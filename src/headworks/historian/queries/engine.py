@@ -6,6 +6,7 @@ import signal
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
+from copy import deepcopy
 from functools import partial
 from itertools import chain
 from typing import Any, NamedTuple
@@ -16,7 +17,8 @@ import pyarrow as pa
 from headworks.errors import Error, Refused
 from headworks.foundation.sizes import size
 from headworks.historian.queries.limits import QueryLimits, deadline
-from headworks.historian.queries.macros import expand_macros
+from headworks.historian.queries.literals import keep_numbers_exact
+from headworks.historian.queries.macros import expand_macros, restore_names
 from headworks.historian.queries.narrowing import narrowed
 from headworks.historian.queries.redaction import redact_files
 from headworks.historian.queries.resampled import FUNCTION, replace_calls, request_of
@@ -155,6 +157,8 @@ def _session(
     try:
         with closing(catalog), _connect(config | dict.fromkeys(_SETTINGS, False)) as database:
             database.execute("set enable_progress_bar = 0; set python_enable_replacements = 0")
+            # Some probes, such as those of narrowing, may fail to bind. That must not abort the transaction.
+            database.execute("set default_transaction_invalidation_policy = 'SYNTACTIC_ERRORS_DO_NOT_INVALIDATE'")
             set_zone(database, zone)
             database.begin()
             yield database
@@ -186,16 +190,17 @@ def _result(
     if re.search("[\ud800-\udfff]", sql):
         raise Refused("cannot run the query: it is not valid UTF-8", hint="check the encoding of your terminal")
     tree = _parse(database, sql)
+    original = deepcopy(tree)
     if session is not None:
-        original = statement_of(database, tree)
         session.rewrite(database, tree)
-        if (rewritten := statement_of(database, tree)) != original:
-            sql, tree = rewritten, _parse(database, rewritten)
-    if expand_macros(database, tree):
-        sql = statement_of(database, tree)
-    if calls := replace_calls(database, tree):
-        sql = statement_of(database, tree)
+    expand_macros(database, tree)
+    calls = replace_calls(database, tree)
     scans = narrowed(database, tree, catalog.scan)
+    keep_numbers_exact(database, tree)  # after narrowing, which needs keys such as '1.5' as they are
+    if tree != original:
+        restore_names(database, tree, original)
+        sql = statement_of(database, tree)
+        tree = _parse(database, sql)
     for name, arguments in calls.items():
         catalog.resampled[name] = request_of(arguments, scans.pop((FUNCTION, name), catalog.scan).period)
     catalog.narrowed = scans if may_narrow else {}

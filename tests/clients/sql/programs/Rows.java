@@ -13,6 +13,15 @@ public class Rows {
                 System.out.println(rows.getString("COLUMN_NAME") + " " + rows.getString("TYPE_NAME"));
             if (!catalog.getSchemas().next() || catalog.getPrimaryKeys(null, "history", "readings").next())
                 throw new AssertionError("schemas or keys");
+            if (!catalog.getCatalogs().next() || !catalog.getTypeInfo().next() || catalog.getSQLKeywords().isEmpty())
+                throw new AssertionError("databases, types or keywords");
+            if (catalog.getImportedKeys(null, "history", "readings").next()
+                || catalog.getIndexInfo(null, "history", "readings", false, true).next())
+                throw new AssertionError("foreign keys or indexes");
+            if (!catalog.getColumns(null, "platform", "current\\_values", "%").next())
+                throw new AssertionError("an escaped pattern");
+            ResultSetMetaData columns = connection.createStatement().executeQuery("from history.readings").getMetaData();
+            System.out.println("result " + columns.getColumnTypeName(1) + " " + columns.isAutoIncrement(1));
             connection.setAutoCommit(false);
             PreparedStatement statement = connection.prepareStatement(arguments[2]);
             statement.setFetchSize(7);

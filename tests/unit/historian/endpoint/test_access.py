@@ -152,6 +152,26 @@ def test_a_certificate_makes_tls_mandatory(here: Site, tmp_path: Path) -> None:
     asyncio.run(check())
 
 
+def test_the_startup_message_of_npgsql_4_is_accepted(here: Site, tmp_path: Path) -> None:
+    """As recorded from Npgsql 4.0.17, the driver of Power BI, which adds the last setting only over TLS."""
+    settings = strings("user", "viewer", "client_encoding", "UTF8", "database", "x", "ssl_renegotiation_limit", "0", "")
+    (certificate := tmp_path / "site.pem").write_text(self_signed("localhost", -1, 1))
+    password = message(b"p", strings(add_token(here, "power-bi")))
+
+    async def log_in() -> bytes:
+        async with serving(here, str(certificate)) as port:
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            writer.write(struct.pack("!II", 8, SSL_REQUEST))
+            assert await reader.readexactly(1) == b"S"
+            await writer.start_tls(ssl.create_default_context(cafile=certificate), server_hostname="localhost")
+            writer.write(struct.pack("!II", len(settings) + 8, VERSION_3) + settings + password + message(b"X"))
+            responses = await reader.read()
+            writer.close()
+            return responses
+
+    assert asyncio.run(log_in()).endswith(message(b"Z", b"I"))
+
+
 def test_connections_and_logins_are_limited(here: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "CONNECTIONS_MAX", 2)
     monkeypatch.setattr(server, "LOGINS_PER_ADDRESS_MAX", 2)

@@ -9,11 +9,12 @@ from pathlib import Path
 import pytest
 
 from headworks.errors import Error, Refused
-from headworks.historian.endpoint import values
+from headworks.historian.endpoint import connection, values
 from headworks.historian.endpoint.connection import Channel, ClientReader, Connection
 from headworks.historian.endpoint.pool import Job, Outcome, Pool, Spool
 from headworks.historian.endpoint.protocol import HEADER, data_row, message, strings
 from headworks.historian.endpoint.session import Session, statements
+from support.waiting import TIMEOUT_S
 
 SYNC = message(b"S")
 
@@ -34,9 +35,9 @@ class Output(bytearray):
         pass
 
 
-async def responses(data: bytes, scratch: Path) -> str:
+async def responses(data: bytes, scratch: Path, pool_class: type[Pool] = ThreeRows) -> str:
     """The tags of the responses, without those that report settings. `!` stands for a fatal error."""
-    reader, output, pool = ClientReader(), Output(), ThreeRows(scratch, scratch)
+    reader, output, pool = ClientReader(), Output(), pool_class(scratch, scratch)
     reader.feed_data(data)
     reader.feed_eof()
     channel, end = Channel(reader, output), ""  # type: ignore[arg-type]
@@ -91,6 +92,43 @@ CONVERSATIONS = [
 @pytest.mark.parametrize(("data", "expected"), CONVERSATIONS, ids=[tags for _, tags in CONVERSATIONS])
 def test_conversations(data: bytes, expected: str, tmp_path: Path) -> None:
     assert asyncio.run(responses(data, tmp_path)) == expected
+
+
+@pytest.mark.parametrize("request_rows", [execute(1), message(b"D", b"P\0")], ids=["suspended", "described"])
+def test_an_idle_client_loses_its_result(request_rows: bytes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(connection, "STALLED_S", 0.2)
+    output, pool = Output(), ThreeRows(tmp_path, tmp_path)
+
+    async def converse() -> None:
+        reader = ClientReader()
+        channel = Channel(reader, output)  # type: ignore[arg-type]
+        client = Connection(channel, Session("ann", "UTC", {}), pool, lambda: asyncio.sleep(0))
+        serving = asyncio.create_task(client.serve())
+        reader.feed_data(query("begin") + parse("select 1") + bind() + request_rows + SYNC)
+        async with asyncio.timeout(TIMEOUT_S):
+            while output.count(message(b"Z", b"T")) < 2 or pool.spooled_bytes:
+                await asyncio.sleep(0.01)
+                reader.feed_data(SYNC)  # other traffic must not keep the result
+        reader.feed_data(execute() + SYNC + query("select 1") + message(b"X"))
+        await serving
+
+    asyncio.run(converse())
+    before, _, after = output.partition(b"cannot return further rows")
+    assert b"SELECT" not in before and b"SELECT 3" in after
+
+
+def test_a_result_is_kept_while_it_is_sent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def drain(_: Output) -> None:
+        await asyncio.sleep(0.05)
+
+    class LongResult(Pool):
+        async def run(self, job: Job, spool: Spool, timeout_s: float = 0.0) -> Outcome:
+            spool.append(data_row([bytes(connection.SEND_BYTES)]) * 30)
+            return Outcome([("n", 25, -1)])
+
+    monkeypatch.setattr(connection, "STALLED_S", 1.0)
+    monkeypatch.setattr(Output, "drain", drain)
+    assert asyncio.run(responses(query("select 1"), tmp_path, LongResult)) == f"T{'D' * 30}CZ"
 
 
 def test_damaged_messages_get_well_formed_responses(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""PostgreSQL's date functions in `hw query`."""
+"""PostgreSQL's functions for dates and text in `hw query`."""
 
 from pathlib import Path
 
@@ -31,6 +31,8 @@ def value(expression: str, scratch: Path) -> str | None:
         ("to_timestamp(0)", "1970-01-01 01:00:00+01"),
         (f"date_bin('15 minutes', {MOMENT}, '2001-01-01 00:01')", "2026-03-29 14:01:00+02"),
         (f"date_bin('1 day', {MOMENT}, timestamptz '2001-01-01')", "2026-03-29 00:00:00+01"),
+        ("format('%s is %L, %3$I: 5%%', 1.5, 'it''s', 'A b')", """1.5 is 'it''s', "A b": 5%"""),
+        ("format('{:.1f}%', 1.25::double + 1)", "2.2%"),
         ("'to_char(a, b)'", "to_char(a, b)"),
     ],
 )
