@@ -170,7 +170,9 @@ def test_the_statements_of_metabase(served: Endpoint) -> None:
 @pytest.mark.parametrize("client", ["npgsql-4", "npgsql-10"])
 def test_the_statements_of_npgsql(served: Endpoint, client: str) -> None:
     """Npgsql can only send the types that it finds, and needs an element before its array."""
-    rows = replayed(served, client)["types"]
+    results = replayed(served, client)
+    assert results["databases"] and "level" in [row["column_name"] for row in results["columns"]]
+    rows = results["types"]
     names = [row["typname"] for row in rows]
     assert set(TYPES) < set(names) and names.index("text") < names.index("_text")
     array = rows[names.index("_text")]

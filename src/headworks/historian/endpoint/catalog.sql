@@ -148,6 +148,8 @@ create view client.pg_roles as select 10 as oid, 'headworks' as rolname, false a
   false as rolcreaterole, false as rolcreatedb, false as rolcanlogin, false as rolreplication, false as rolbypassrls,
   -1 as rolconnlimit, null::text as rolpassword, null::timestamptz as rolvaliduntil;
 
+create view client.pg_user as select rolname as usename, oid as usesysid from client.pg_roles;
+
 create view client.pg_conversion as select 6 as contoencoding;
 
 -- JDBC reads the reserved words from the function of this name.
@@ -164,7 +166,9 @@ create view client.information_columns as select current_database() as table_cat
   listed_table as table_name, column_name, number::int as ordinal_position, null::text as column_default, 'YES' as is_nullable,
   sql_name as data_type, null::int as character_maximum_length, null::int as numeric_precision,
   null::int as numeric_scale, null::int as datetime_precision, 'pg_catalog' as udt_schema, name as udt_name,
-  'NO' as is_identity, 'NEVER' as is_generated, 'NO' as is_updatable
+  'NO' as is_identity, 'NEVER' as is_generated, 'NO' as is_updatable, null::int as character_octet_length,
+  null::int as numeric_precision_radix, null::text as character_set_catalog, null::text as character_set_schema,
+  null::text as character_set_name, null::text as collation_catalog
   from client.listed_columns join client.listed_types on oid = type_oid join client.listed_tables on listed_oid = table_oid
   order by table_oid, number;
 

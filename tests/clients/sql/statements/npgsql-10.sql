@@ -1,5 +1,5 @@
--- The statements with which Npgsql 10.0.4 (The Npgsql Development Team, PostgreSQL License) opens a connection.
--- They were recorded at the endpoint, and their comments removed.
+-- The statements with which Npgsql 10.0.4 (The Npgsql Development Team, PostgreSQL License) opens a connection
+-- and reads the schema. They were recorded at the endpoint, and their comments removed.
 
 -- version
 SELECT version();
@@ -66,3 +66,30 @@ FROM pg_enum
 JOIN pg_type AS typ ON typ.oid = enumtypid
 JOIN pg_namespace AS ns ON ns.oid = typ.typnamespace
 ORDER BY oid, enumsortorder;
+-- columns
+SELECT
+    table_catalog,
+    table_schema,
+    table_name,
+    column_name,
+    ordinal_position,
+    column_default,
+    is_nullable,
+    CASE WHEN udt_schema is NULL THEN udt_name ELSE format_type(typ.oid, NULL) END,
+    character_maximum_length,
+    character_octet_length,
+    numeric_precision,
+    numeric_precision_radix,
+    numeric_scale,
+    datetime_precision,
+    character_set_catalog,
+    character_set_schema,
+    character_set_name,
+    collation_catalog
+FROM information_schema.columns
+JOIN pg_namespace AS ns ON ns.nspname = udt_schema
+JOIN pg_type AS typ ON typnamespace = ns.oid AND typname = udt_name;
+-- databases
+SELECT d.datname, u.usename, pg_catalog.pg_encoding_to_char(d.encoding)
+FROM pg_catalog.pg_database d
+LEFT JOIN pg_catalog.pg_user u ON d.datdba = u.usesysid;

@@ -1,5 +1,5 @@
--- The statements with which Npgsql 4.0.17 (The Npgsql Development Team, PostgreSQL License) opens a connection.
--- They were recorded at the endpoint, and their comments removed.
+-- The statements with which Npgsql 4.0.17 (The Npgsql Development Team, PostgreSQL License) opens a connection
+-- and reads the schema. They were recorded at the endpoint, and their comments removed.
 
 -- types
 SELECT ns.nspname, a.typname, a.oid, a.typrelid, a.typbasetype,
@@ -48,3 +48,7 @@ SELECT pg_type.oid, enumlabel
 FROM pg_enum
 JOIN pg_type ON pg_type.oid=enumtypid
 ORDER BY oid, enumsortorder;
+-- columns
+SELECT table_catalog, table_schema, table_name, column_name, ordinal_position, column_default, is_nullable, udt_name AS data_type, character_maximum_length, character_octet_length, numeric_precision, numeric_precision_radix, numeric_scale, datetime_precision, character_set_catalog, character_set_schema, character_set_name, collation_catalog FROM information_schema.columns;
+-- databases
+SELECT d.datname AS database_name, u.usename AS owner, pg_catalog.pg_encoding_to_char(d.encoding) AS encoding FROM pg_catalog.pg_database d LEFT JOIN pg_catalog.pg_user u ON d.datdba = u.usesysid;
