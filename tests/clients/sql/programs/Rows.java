@@ -20,7 +20,7 @@ public class Rows {
                 throw new AssertionError("foreign keys or indexes");
             if (!catalog.getColumns(null, "platform", "current\\_values", "%").next())
                 throw new AssertionError("an escaped pattern");
-            ResultSetMetaData columns = connection.createStatement().executeQuery("from history.readings").getMetaData();
+            ResultSetMetaData columns = connection.createStatement().executeQuery("select time from readings").getMetaData();
             System.out.println("result " + columns.getColumnTypeName(1) + " " + columns.isAutoIncrement(1));
             connection.setAutoCommit(false);
             PreparedStatement statement = connection.prepareStatement(arguments[2]);
