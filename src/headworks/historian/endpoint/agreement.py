@@ -116,4 +116,4 @@ def _cast(database: duckdb.DuckDBPyConnection, node: Any, sql: bytes) -> None:
 
 
 def _is_size(node: Any) -> bool:
-    return node.get("literal", {}).get("kind") == "INTEGER"
+    return bool(node.get("literal", {}).get("kind") == "INTEGER")
