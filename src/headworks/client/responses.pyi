@@ -1167,6 +1167,7 @@ class TargetState(TypedDict):
     missed_warning: str
     advice: str
     is_device_warning: bool
+    is_input_delayed: bool
 
 class Topics(TypedDict):
     bootstrap: str
