@@ -10,6 +10,7 @@ import pytest
 from headworks.connectors.lines.runtime import follower
 from headworks.model.stage.positions import Position
 from headworks.model.stage.specs import StageSpec
+from headworks.stage import live_source
 from headworks.stage.live_source import MALFORMED
 from headworks.streams.broker.group_coordinator import METADATA_BYTES_MAX
 from headworks.streams.log.record_batch import Record
@@ -25,7 +26,9 @@ class Following:
         self.records, self.dead_letters, self.incidents = list[Record](), list[Record](), list[str]()
         self.stored = dict[int, Position]()
         self.facts = dict[str, str]()
+        self.stored_chars = 0
         patch.setattr(follower, "time", self)
+        patch.setattr(live_source, "time", self)
         patch.setattr(follower, "memory", self)
         self.restart()
 
@@ -38,14 +41,16 @@ class Following:
     def time_ns(self) -> int:
         return round(self.now_s * 1000) * 10**6
 
-    def recall(self, key: str) -> str:
-        return self.facts.get(key, "")
+    def recall_all(self) -> dict[str, str]:
+        return dict(self.facts)
 
     def store(self, key: str, value: str) -> None:
         self.facts[key] = value
+        self.stored_chars += len(value)
 
     def append(self, name: str, content: str | bytes) -> Path:
         path = self.directory / name
+        path.parent.mkdir(parents=True, exist_ok=True)
         with path.open("ab") as file:
             file.write(content.encode() if isinstance(content, str) else content)
         return self.touch(path)

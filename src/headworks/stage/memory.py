@@ -26,10 +26,18 @@ def recall(key: str) -> str:
     with facts.lock:
         if key in facts.known:
             return facts.known[key]
+    return recall_all().get(key, "")
+
+
+def recall_all() -> dict[str, str]:
+    """The values that are durable. Raises Unavailable."""
+    endpoint = Endpoint(patience_s=RETRY_TIMEOUT_S)
+    if not (endpoint.path and endpoint.token):
+        return {}
     try:
-        return str(json.loads(call(endpoint, "GET", PATH))["entries"].get(key, ""))
+        return dict(json.loads(call(endpoint, "GET", PATH))["entries"])
     except NotFound:  # the stage was removed
-        return ""
+        return {}
 
 
 def remember(key: str, value: str) -> None:

@@ -28,6 +28,7 @@ from headworks.model.stage.specs import Address
 
 COLUMNS_MAX = 1000
 CSV_OPTIONS = ("columns", "delimiter", "header_line", "data_line")
+KEY_PLACEHOLDER = "{key}"  # in the path of a file
 _ASCII = "\r\n ,09AZaz"
 
 
@@ -124,6 +125,10 @@ def _validate_rows(address: Address) -> Problem | None:
 def _validate_file(address: Address) -> Problem | None:
     if "**" in address.place:
         return Problem("`**` is not supported", "write `*` for each level of directories")
+    if address.place.count(KEY_PLACEHOLDER) + ("key" in address.options) > 1:
+        return Problem(
+            "the key is stated twice; `{key}` can occur once, and not with `key`", "write `*` for other parts"
+        )
     if "every" in address.options and (is_csv(address) or "settle" in address.options):
         return Problem("`every` reads a file as one value, not as rows", "remove `every` to follow the file")
     return _validate_rows(address)

@@ -1,8 +1,10 @@
 """Each row of growing and rotating files is stored once, or its loss is reported."""
 
+import cProfile
 import os
 import shutil
 from collections.abc import Callable
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -20,6 +22,8 @@ from support.sizes import seeds, size
 Follow = Callable[..., Following]
 HEADER = "n,note\n"
 REPLACED = "replaced a file that began alike"
+LOOKALIKES = [("a", "b"), ("meter-201105", "meter-201106"), ("20510312", "20511027"), ("pump-1", "pump-10")]
+DATE_FORMATS = ["%Y-%m-%d", "%y-%m-%d", "%Y%m%d", "%d.%m.%Y", "%y%m%d"]
 
 
 @pytest.fixture
@@ -37,24 +41,28 @@ def copy_and_truncate(stage: Following, path: Path, name: str) -> None:
 
 
 class Logger:
-    """Writes numbered rows in pieces, and rotates between rows."""
+    """Writes rows in pieces, and rotates between rows, once a day. All loggers write the same rows."""
 
     def __init__(self, stage: Following, chance: Random, name: str) -> None:
         self._stage, self._chance, self._name = stage, chance, name
+        self._date_format = chance.choice(DATE_FORMATS)
         self.style = chance.choice(("rename", "copy", "mixed", "daily", "rsync"))
         self._path = stage.directory / f"{name}.csv"
-        self.count = self._generation = 0
+        self.times = list[int]()
+        self._generation = 0
+        self._next_s = 1_700_000_000
         self._unwritten = HEADER
 
     def write(self, *, is_whole: bool = False) -> None:
         for _ in range(self._chance.choice((0, 1, 3, 60))):
-            self._unwritten += f'{self.count},"{self._name}\nof a row"\n'
-            self.count += 1
+            self._unwritten += f'{self._next_s},"two lines\nof a row"\n'
+            self.times.append(self._next_s)
+            self._next_s += 1
         cut = len(self._unwritten) if is_whole else self._chance.randint(0, len(self._unwritten))
         if self.style == "rsync" and self._path.exists():
             os.replace(shutil.copy(self._path, self._path.with_name(".new")), self._path)
         if cut or self.style == "rsync" or not self._path.exists():
-            self._stage.append(self._path.name, self._unwritten[:cut])
+            self._stage.append(str(self._path), self._unwritten[:cut])
         self._unwritten = self._unwritten[cut:]
 
     def back_up(self) -> None:
@@ -66,14 +74,16 @@ class Logger:
         if self._chance.random() < 0.5:
             self._stage.touch(Path(shutil.copy(self._path, backup)))
         else:
-            self._stage.append(self._path.name, self._path.replace(backup).read_bytes())
+            self._stage.append(str(self._path), self._path.replace(backup).read_bytes())
 
     def rotate(self) -> None:
         self.write(is_whole=True)
         self._generation += 1
         self._unwritten = HEADER
+        self._next_s = 1_700_000_000 + 86_400 * self._generation
         if self.style in ("daily", "rsync"):
-            self._path = self._path.with_name(f"{self._name}-{2000 + self._generation}-01-01.csv")
+            day = datetime.fromtimestamp(self._next_s, UTC).strftime(self._date_format)
+            self._path = self._stage.directory / f"{self._name}-{day}.csv"
             return
         for number in range(self._generation - 1, 0, -1):
             os.rename(f"{self._path}.{number}", f"{self._path}.{number + 1}")
@@ -94,8 +104,9 @@ def test_each_row_is_stored_once_and_in_order(monkeypatch: pytest.MonkeyPatch, t
     for seed in seeds(size("FILE_SEEDS", 12, gate=3)):
         chance, directory = Random(seed), tmp_path / str(seed)
         directory.mkdir()
-        stage = Following(monkeypatch, directory, "*.csv", fields=(("time", "n"),) * has_time)
-        loggers = {name: Logger(stage, chance, name) for name in ("a", "b")}
+        pattern, name_format = chance.choice([("*.csv", "{}"), ("*.csv", "{}"), ("{key}/*.csv", "{}/log")])
+        stage = Following(monkeypatch, directory, pattern, fields=(("time", "n"),) * has_time)
+        loggers = {key: Logger(stage, chance, name_format.format(key)) for key in chance.choice(LOOKALIKES)}
         for _ in range(60):
             logger = chance.choice(list(loggers.values()))
             crash = partial(stage.step, chance.choice((0, 1, 2, 30, 999)))
@@ -105,13 +116,13 @@ def test_each_row_is_stored_once_and_in_order(monkeypatch: pytest.MonkeyPatch, t
         for logger in loggers.values():
             logger.write(is_whole=True)
         rows = stage.run(15)
-        for name, logger in loggers.items():
-            numbers = [row["n"] for row in rows if row["note"] == f"{name}\nof a row"]
-            assert numbers == list(range(logger.count)), f"seed {seed}"
+        for key, logger in loggers.items():
+            times = [row["n"] for row, record in zip(rows, stage.records, strict=True) if record.key == key.encode()]
+            assert times == logger.times, f"seed {seed}"
         is_replaced = has_time or any(logger.style == "rsync" for logger in loggers.values())
         incidents = [text for text in stage.incidents if not (is_replaced and REPLACED in text)]
         assert not (incidents or stage.dead_letters or stage.source.warning), f"seed {seed}"
-        assert {record.key for record in stage.records} == {b"a", b"b"}
+        assert len(rows) == sum(len(logger.times) for logger in loggers.values()), f"seed {seed}"
 
 
 def test_daily_files_that_begin_alike_and_replace_each_other_are_all_read(
@@ -123,7 +134,8 @@ def test_daily_files_that_begin_alike_and_replace_each_other_are_all_read(
         stage, expected = Following(monkeypatch, directory, "*.log"), list[str]()
         for day in range(1, 7):
             content = lines(0, chance.randint(1, 3))
-            path = stage.append(f"gate-2027-01-0{day}.log", content)
+            stage.now_s = max(stage.now_s, 1_800_000_000 + 86_400 * day)
+            path = stage.append(f"gate-2027-01-{15 + day}.log", content)
             expected += content.splitlines()
             assert stage.run(15) == expected, f"seed {seed}"
             incidents = len(stage.incidents)
@@ -132,7 +144,7 @@ def test_daily_files_that_begin_alike_and_replace_each_other_are_all_read(
             path.unlink()
             stage.now_s += 1
             if is_down:
-                stage.append(f"gate-2027-01-0{day + 1}.log", content)
+                stage.append(f"gate-2027-01-{16 + day}.log", content)
                 expected += content.splitlines()
                 stage.restart(60)
                 assert stage.run(15) == expected, f"seed {seed}"
@@ -289,11 +301,11 @@ def test_rows_that_were_read_from_an_overwritten_backup_are_not_repeated(
 
 def test_a_newer_file_waits_for_one_that_may_be_a_copy(follow: Follow) -> None:
     stage = follow("*.log", fields=(("time", "time"),))
-    path = stage.append("a-2027-01-01.log", lines(0, 2))
+    path = stage.append("a-2027-01-14.log", lines(0, 2))
     stage.touch(Path(shutil.copy(path, f"{path}.old")))
     stage.touch(path)
-    stage.append("a-2027-01-02.log", lines(2, 3))
-    stage.append("b-2027-01-02.log", "other\n")
+    stage.append("a-2027-01-15.log", lines(2, 3))
+    stage.append("b-2027-01-15.log", "other\n")
     assert stage.run(2) == ["other"]
     assert stage.run(15)[1:] == lines(0, 3).splitlines()
 
@@ -532,7 +544,7 @@ def test_files_that_return_are_not_read_again(follow: Follow, tmp_path: Path, is
 
 def test_a_link_to_the_current_file_is_not_a_second_file(follow: Follow, tmp_path: Path) -> None:
     stage = follow("*.log")
-    (tmp_path / "current.log").symlink_to(stage.append("pump-20270105.log", "1\n"))
+    (tmp_path / "current.log").symlink_to(stage.append("pump-20270115.log", "1\n"))
     os.mkfifo(tmp_path / "pipe.log")
     stage.append(".pump.log", "temporary\n")
     assert stage.run(15) == ["1"] and stage.records[0].key == b"pump"
@@ -655,19 +667,26 @@ def test_a_position_survives_a_wrong_encoding(follow: Follow, name: str, encodin
 
 
 def test_the_superseded_files_of_a_logger_are_history(follow: Follow) -> None:
-    stage = follow("*.log", fields=(("time", "time"),))
-    for name in ("a-2027-01-02", "b-2027-01-02", "a-2027-01-03"):
-        stage.append(f"{name}.log", f"{name}\n")
+    def append(logger: str, day: int) -> Path:
+        return stage.append(f"{logger}-2027-01-0{day}.csv", f"n,note\n2027-01-0{day}T00:00:00Z,{logger}{day}\n")
+
+    stage = follow("*.csv", fields=(("time", "n"),))
+    for logger, day in (("a", 2), ("b", 2), ("a", 3)):
+        append(logger, day)
         stage.now_s += 600
     stage.run()
-    os.utime(stage.append("a-2027-01-01.log", "late\n"), (1e9, 1e9))
+    os.utime(append("a", 1), (1e9, 1e9))
     stage.run()
-    for name in ("a-2027-01-04", "a-2027-01-05"):
-        stage.append(f"{name}.log", f"{name}\n")
+    for day in (4, 5):
+        append("a", day)
         stage.now_s += 600
     stage.restart()
-    assert len(stage.run(15)) == 6
-    assert [item.value for item in stage.records if HISTORICAL in item.headers] == [b"a-2027-01-02", b"late"]
+    rows = stage.run(15)
+    assert len(rows) == 6
+    assert [row["note"] for row, item in zip(rows, stage.records, strict=True) if HISTORICAL in item.headers] == [
+        "a2",
+        "a1",
+    ]
 
 
 def test_rows_from_an_outage_do_not_look_current(follow: Follow) -> None:
@@ -686,3 +705,108 @@ def test_rows_from_an_outage_do_not_look_current(follow: Follow) -> None:
     assert [round(queued_ms(record), -3) for record in stage.records] == [0, 600_000, 600_000, 0]
     assert [record.timestamp_ms for record in stage.records[1:]] == [written_ms, written_ms, stage.time_ns() // 10**6]
     assert stage.source.connection.recovery == "values" and "declare their `time`" in stage.source.time_warning
+
+
+@pytest.mark.parametrize("has_time", [False, True])
+def test_a_backlog_delays_no_other_logger_and_is_reported(follow: Follow, has_time: bool) -> None:
+    stage = follow("*.log", fields=(("time", "time"),) * has_time)
+    stage.run()
+    stage.append("oven.log", "20\n")
+    stage.run()
+    stage.append("press.log.1", lines(10_000, 40_000))
+    stage.append("press.log", lines(40_000, 50_000))
+    for _ in range(15):
+        stage.now_s += 1
+        stage.step()
+    stage.append("oven.log", "999\n")
+    stage.now_s += 1
+    stage.step()
+    assert [record.value for record in stage.records if record.key == b"oven"] == [b"20", b"999"]
+    assert stage.source.delayed_keys() == {"press"}
+    backlog = stage.source.backlog(stage.stored)
+    assert backlog.records == pytest.approx(40_002 - len(stage.records), rel=0.05)
+    assert [row for row in stage.run() if row.startswith("line")] == lines(10_000, 50_000).splitlines()
+    assert not (stage.source.delayed_keys() or stage.source.backlog(stage.stored).records)
+    assert {record.key for record in stage.records if queued_ms(record)} == (set() if has_time else {b"press"})
+
+
+def test_a_busy_logger_that_is_read_in_time_has_no_backlog(follow: Follow) -> None:
+    stage = follow("*.log")
+    stage.run()
+    stage.append("half.log", "unfinished")
+    stage.append("waiting.log", b"\xff\n")
+    for second in range(30):
+        stage.append("a.log", lines(1000 * second + 500 * bool(second), 1000 * second + 1500))
+        stage.now_s += 1
+        stage.step()
+        assert not stage.source.delayed_keys()
+    assert not any(map(queued_ms, stage.records))
+
+
+@pytest.mark.parametrize("rotation", ["rename", "copy"])
+def test_a_rotation_during_a_listing_keeps_the_order(follow: Follow, rotation: str) -> None:
+    """The listing has only the name `a.log`, which is the second file by the time that it is opened."""
+    stage = follow("a.log")
+    path = stage.append("a.log", "1\n")
+    list_files = stage.source.pattern.list_files
+
+    def list_during_rotation(inodes: set[bytes]) -> list[listing.LogFile]:
+        stage.source.pattern.list_files = list_files
+        if rotation == "copy":
+            listed = list_files(inodes)
+            copy_and_truncate(stage, path, "a.log.1")
+            stage.append("a.log", "2\n")
+            return listed
+        path.rename(f"{path}.1")
+        stage.append("a.log", "2\n")
+        return [file for file in list_files(inodes) if file.name == "a.log"]
+
+    stage.source.pattern.list_files = list_during_rotation
+    assert stage.run(15) == ["1", "2"] and not stage.incidents
+
+
+def test_the_cost_of_a_new_row_does_not_depend_on_the_number_of_files(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    costs = []
+    for count in (50, 500):
+        (directory := tmp_path / str(count)).mkdir()
+        stage = Following(monkeypatch, directory, "*.log", fields=(("time", "time"),))
+        for row in ("first", "second"):
+            for number in range(count):
+                stage.append(f"{number}.log", f"{row} {number}\n")
+            stage.stored_chars = 0
+            with cProfile.Profile() as profile:
+                stage.run(1)
+        costs.append((sum(entry.callcount for entry in profile.getstats()), stage.stored_chars))
+        stage.restart()
+        assert len(stage.run(1)) == 2 * count and not stage.incidents
+    assert all(large < 15 * small for small, large in zip(*costs, strict=True)), costs
+
+
+@pytest.mark.parametrize("offset", [-1, 1], ids=["older", "newer"])
+def test_a_position_is_exact_with_later_checkpoints_and_repeats_few_rows_with_earlier_ones(
+    follow: Follow, offset: int
+) -> None:
+    stage = follow("*.log")
+    for number in range(150):
+        stage.append(f"{number}.log", f"first {number}\n")
+    stage.run(1)
+    stage.restart()
+    history = []
+    for group in range(12):
+        for number in range(10 * group, 10 * group + 10):
+            stage.append(f"{number}.log", f"second {number}\n")
+        stage.run(1)
+        history.append((stage.stored, dict(stage.facts), len(stage.records)))
+    assert len(stage.facts) > ledger.BASE_SLOTS
+    expected = stage.run(1)
+    records = list(stage.records)
+    for index in range(1, 11):
+        stage.stored, _, count = history[index]
+        stage.facts, stage.records, stage.incidents = dict(history[index + offset][1]), records[:count], []
+        stage.restart()
+        rows = stage.run(1)
+        is_reported = any("rows may be missing or repeated" in text for text in stage.incidents)
+        assert set(rows) == set(expected) and len(rows) <= len(expected) + 100 * is_reported
+        assert not (is_reported and offset > 0)

@@ -95,6 +95,15 @@ def read_chunk(file: LogFile, entry: FileEntry, reader: RowReader, rows_max: int
     return chunk
 
 
+def last_chunk(file: LogFile, reader: RowReader) -> Chunk:
+    """The rows at the end of a file, of which the first may be torn. Raises Replaced or OSError."""
+    entry = FileEntry(0, file.inode)
+    if (offset := file.size - ROW_BYTES_MAX) > ROW_BYTES_MAX:
+        with file.opened() as opened:
+            entry = entry._replace(read=mark_at(opened, offset - offset % 2), state=State.TORN)
+    return read_chunk(file, entry, reader, CHUNK_BYTES)
+
+
 @lru_cache(maxsize=FILES_MAX)
 def _line_number(file: LogFile, mark: Mark) -> int:
     """The number of the line at a mark. It is cached, because a file that waits is examined whenever it grows."""

@@ -5,13 +5,14 @@ those before it, of which its entry keeps a summary.
 """
 
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from math import inf
 
 from headworks.connector_api.fields import parse_rule
 from headworks.connectors.lines.runtime.chunks import Chunk
 from headworks.connectors.lines.runtime.ledger import Pace, Pass
+from headworks.connectors.lines.runtime.rows import Row
 from headworks.model.signals.device_values import stage_zone
 from headworks.model.stage.specs import FORMAT_FIELD
 from headworks.records.event_order import INSTANT_HEADER
@@ -25,15 +26,16 @@ BYTE_MAX = 255
 
 
 class ClockChanges:
-    """For the `fields` of a stage. It `is_needed` if they have a time in a zone whose offset can change."""
+    """For the `fields` of a stage. It `is_needed` if a time `is_declared`, in a `zone` whose offset can change."""
 
     def __init__(self, fields: Mapping[str, str], report: Callable[[str], None]) -> None:
-        self._zone = zone = stage_zone(os.environ)
+        self.zone = zone = stage_zone(os.environ)
         self._report = report
         self.is_needed = False
-        if "time" in fields:
-            self._zone = parse_rule("time", fields["time"]).zone or zone
-            self.is_needed = self._zone.utcoffset(None) is None
+        self.is_declared = "time" in fields
+        if self.is_declared:
+            self.zone = parse_rule("time", fields["time"]).zone or zone
+            self.is_needed = self.zone.utcoffset(None) is None
             used = {name: text for name, text in fields.items() if name in ("time", FORMAT_FIELD)}
             self._interpreter = Interpreter(used, zone, lambda *_: None, inf)
 
@@ -56,9 +58,14 @@ class ClockChanges:
             chunk.paces[chunk.last.end] = pace
         if is_in_doubt:
             self._report(
-                f"the rows of {chunk.file.name} do not pass the repeated hour of {self._zone} twice and in order, so "
+                f"the rows of {chunk.file.name} do not pass the repeated hour of {self.zone} twice and in order, so "
                 "their times may be an hour off; if the logger ignores daylight saving time, use a fixed `zone=+01:00`"
             )
+
+    def times_of(self, rows: Sequence[Row]) -> list[int]:
+        """The readable times, in seconds. In a repeated hour, they may be an hour early."""
+        values = {index: row.value for index, row in enumerate(rows) if not row.fault}
+        return list(self._instants(values, near_ms=1).values())
 
     def _times(self, chunk: Chunk) -> dict[int, tuple[int, int]]:
         """Both instants of each row with a time, in seconds."""
@@ -76,7 +83,7 @@ class ClockChanges:
         return {indexes[origin]: time_ms // 1000 for origin, time_ms in pairs if time_ms < LATEST_MS}
 
     def _is_repeated(self, time_s: int) -> bool:
-        local = datetime.fromtimestamp(time_s, self._zone)
+        local = datetime.fromtimestamp(time_s, self.zone)
         return local.utcoffset() != local.replace(fold=1).utcoffset()
 
 

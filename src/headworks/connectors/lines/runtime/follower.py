@@ -3,23 +3,28 @@
 Files are polled, since notifications miss changes on network shares. Nothing is held in memory that the files do not
 have, so after any error the source starts again from the position.
 
-Read next: `tracker.py`, `ledger.py`.
+Read next: `tracker.py`, `ledger.py`, `keys.py`.
 """
 
 import time
-from collections import ChainMap
+from collections import ChainMap, defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from enum import Enum, auto
+from itertools import count, islice
 from math import inf
 from typing import Any, NamedTuple
 
 from headworks.connector_api.claims import digest
 from headworks.connectors.lines.runtime.chunks import Chunk, read_chunk
 from headworks.connectors.lines.runtime.clock_changes import ClockChanges
+from headworks.connectors.lines.runtime.keys import Evidence, Keys
 from headworks.connectors.lines.runtime.ledger import BATCH_FILES_MAX, FileEntry, Ledger, Pace, State
 from headworks.connectors.lines.runtime.listing import FilePattern, LogFile, Replaced, is_rotated
+from headworks.connectors.lines.runtime.naming import Naming
 from headworks.connectors.lines.runtime.rows import Row, RowReader
 from headworks.connectors.lines.runtime.tracker import Tracker
+from headworks.connectors.lines.runtime.turns import DueFile, Turns
 from headworks.connectors.lines.runtime.twins import Twins
 from headworks.errors import Refused, Unavailable
 from headworks.foundation.control_characters import escape_controls
@@ -40,7 +45,6 @@ from headworks.stage.live_source import (
     LiveSource,
     malformed,
 )
-from headworks.stage.notices import Notices
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Headers, Record
 
@@ -51,6 +55,7 @@ UNFINISHED_S = 600.0  # after which a line without its end is reported
 OLD_FILE_S = 60.0  # the rows of an older file that appears are a backlog
 BACKLOG_ROWS_MIN = 2  # for a warning that they share their time
 UNMATCHED_MAX = 100  # lines in a row
+SIBLINGS_MAX = 32  # the newest files of a logger, with which another is compared
 PART_CHARS = 60_000  # of a checkpoint in one request
 
 
@@ -60,11 +65,14 @@ class HomeCheckpoints:
     def __init__(self, topic: str) -> None:
         self._prefix = f"files:{digest(topic)}"
 
-    def load(self, slot: int) -> str:
-        parts = [memory.recall(f"{self._prefix}:{slot}:0")]
-        while len(parts[-1]) == PART_CHARS:
-            parts.append(memory.recall(f"{self._prefix}:{slot}:{len(parts)}"))
-        return "".join(parts)
+    def load(self) -> dict[int, str]:
+        facts, slots = memory.recall_all(), defaultdict[int, str](str)
+        for slot in {int(name.split(":")[2]) for name in facts if name.startswith(f"{self._prefix}:")}:
+            for number in count():
+                slots[slot] += (part := facts.get(f"{self._prefix}:{slot}:{number}", ""))
+                if len(part) < PART_CHARS:
+                    break
+        return slots
 
     def store(self, slot: int, text: str) -> None:
         for number, start in enumerate(range(0, len(text) + 1, PART_CHARS)):
@@ -77,6 +85,15 @@ class _Backlog(NamedTuple):
     size: int = 0
     headers: Headers = ()
     time_ms: int = 0
+
+
+class _Outcome(Enum):
+    """Of an attempt to read a file."""
+
+    FINISHED = auto()
+    HAS_MORE = auto()
+    MAY_BE_COPY = auto()
+    WAITS = auto()  # for the next listing
 
 
 class _RowPositions(Sequence[Position]):
@@ -114,19 +131,28 @@ class FileFollower(LiveSource):
         self.checkpoints = HomeCheckpoints(route.target.name)
         self._report, self._skips_contents = route.report, route.spec.start == "newest"
         self._settle_s = duration(address.options["settle"]) if "settle" in address.options else inf
-        self._notices = Notices()
-        self._twins = Twins(self.pattern, self._report_doubt, have_time=self.has_device_time)
+        self._naming = Naming(self.pattern)
+        self._uses_names = not ("key" in address.options or "key" in dict(route.spec.fields) or self._naming.is_stated)
+        self._twins = Twins(self._naming, self._report_doubt, have_time=self.has_device_time)
         self.clock_changes = ClockChanges(dict(route.spec.fields), self._report_doubt)
+        self._evidence = Evidence(self._naming, RowReader(address, route.spec.payload_format), self.clock_changes)
         self._outage = ""
         self._begin(Ledger(self.checkpoints))
 
     def _begin(self, ledger: Ledger) -> None:
-        self._ledger, self._tracker = ledger, Tracker(ledger, self._report_loss, have_time=self.has_device_time)
+        self._ledger = ledger
+        self._tracker = Tracker(ledger, self._naming, self._report_loss, have_time=self.has_device_time)
+        self._keys = Keys(ledger, self._naming, self._evidence)
+        self._turns, self.unread = Turns(), {}
+        self._waiting_since_s = dict[int, float]()  # of the rows in each chunk
+        self._is_awaiting_file = False  # until the next listing
+        self._loggers_with_copies = set[str]()  # likewise
         self._batch: Batch | None = None
         self._chunks = list[Chunk]()
         self._pending = []
         self._examined = dict[int, tuple[LogFile, bool]]()  # versions without further rows, and if they had settled
         self._problems = dict[int, str]()
+        self._known = set[int]()  # the entries that had a file at the last listing
         self._backlogs = dict[int, _Backlog]()
         self._list_at = self._commit_at = -inf
         self._expected_at: float | None = None  # the time of the next listing, unless there is an outage
@@ -139,8 +165,10 @@ class FileFollower(LiveSource):
         return self._has_more
 
     @property
-    def time_warning(self) -> str:
-        return str(self._notices)
+    def advice(self) -> str:
+        keys = self._keys.with_digits_like_dates if self._uses_names else ()
+        text = "look like dates, but the rows have other times; if the keys are wrong, put `{key}` in the pattern"
+        return escape_controls(f"parts of {first_few(keys)} {text}") if keys else ""
 
     def status(self) -> SourceStatus:
         return SourceStatus(outage=self._outage, is_starting=not (self.connection.since_s or self._outage))
@@ -186,11 +214,13 @@ class FileFollower(LiveSource):
         return {0: self._batch is not None or self._has_more}
 
     def _next(self, position: Position) -> Batch | None:
-        self._chunks = []
+        self._chunks, self._waiting_since_s = [], {}
         is_current = time.monotonic() < self._list_at or self._list()
         self._has_more = not (is_current or self._outage)
         if is_current:
             self._read_chunks()
+            self._has_more = bool(self._turns) or self._is_awaiting_file
+        self.unread = dict(self._turns.unread.items())
         self._update_warning()
         if self._ledger.note({chunk.entry.number: chunk.following for chunk in self._chunks}) == position.note:
             return None
@@ -218,15 +248,18 @@ class FileFollower(LiveSource):
         if self._expected_at is None or self._outage or outage_s >= MARKED_OUTAGE_S_MIN:
             self._tracker.note_outage()
             self._next_connection = self._next_connection or Connection(began_s, self._recovery())
-        known = set(self._tracker.files)
         try:
-            inodes = {entry.inode for entry in self._ledger.entries.values() if State.GONE not in entry.state}
-            self._tracker.update(self.pattern.list_files(inodes), began_s)
+            self._update_tracker(began_s)
+            if self._tracker.unconfirmed:
+                self._update_tracker(began_s)
         except Replaced:
+            self._turns.pause()
+            self._is_awaiting_file = True
             return False
         except (OSError, Refused) as error:
             self._outage = f"cannot list {self.address.shown}: {getattr(error, 'strerror', None) or error}"
             self._next_connection = None
+            self._turns.plan((), began_s)
             return False
         finally:
             self._list_at = began_s + max(LIST_S, (time.monotonic() - began_s) / LISTING_SHARE_MAX)
@@ -236,11 +269,18 @@ class FileFollower(LiveSource):
         for facts in (self._backlogs, self._examined, self._problems):
             for number in facts.keys() - self._tracker.files.keys():
                 del facts[number]
+        self._keys.update(self._tracker.files)
+        known, self._known = self._known, set(self._tracker.files)
+        self._plan(began_s)
         if self.has_device_time:
             self._note_superseded(known)
         else:
             self._note_backlogs(known, outage_s)
         return True
+
+    def _update_tracker(self, now_s: float) -> None:
+        inodes = {entry.inode for entry in self._ledger.entries.values() if State.GONE not in entry.state}
+        self._tracker.update(self.pattern.list_files(inodes), now_s)
 
     def _recovery(self) -> Recovery:
         if self._ledger.is_damaged or not self._ledger.entries:
@@ -277,82 +317,140 @@ class FileFollower(LiveSource):
         newest_ns = dict[str, int]()
         for number, file in files.items():
             if is_first_start or entries[number].read.offset:
-                key = self.pattern.key_of(file.name)
+                key = self._keys.of.get(number, file.name)
                 newest_ns[key] = max(newest_ns.get(key, 0), file.modified_ns)
         for number in appeared:
             file = files[number]
-            if newest_ns.get(self.pattern.key_of(file.name), 0) - file.modified_ns > OLD_FILE_S * 1e9:
+            if newest_ns.get(self._keys.of.get(number, file.name), 0) - file.modified_ns > OLD_FILE_S * 1e9:
                 self._backlogs[number] = _Backlog(file.size, (HISTORICAL,))
 
     # --- reading
 
-    def _read_chunks(self) -> None:
-        """Older files come first, so that the rows of a logger stay in order."""
-        tracker, now_s, room = self._tracker, time.monotonic(), BATCH_RECORDS_MAX
-        waiting_loggers = set[str]()
-        for number, file in sorted(tracker.files.items(), key=self._age):
+    def _plan(self, now_s: float) -> None:
+        """The older files of a logger come first, so that its rows stay in order."""
+        due = list[tuple[int, LogFile]]()
+        for number, file in self._tracker.files.items():
             entry = self._ledger.entries[number]
-            is_settled = tracker.unchanged_s(number, now_s) >= self._settle_s
             if file.size <= entry.read.offset:
                 self._problems.pop(number, None)
-            elif not entry.read.offset and tracker.may_be_rewrite(entry):
-                self._has_more = True
-            elif self._examined.get(number) == (file, is_settled):
+            elif self._examined.get(number) == (file, self._is_settled(number)):
                 self._check_unfinished(entry, file, now_s)
-            elif room <= 0 or len(self._chunks) == BATCH_FILES_MAX:
-                self._has_more = True
-                return
-            elif not entry.read.offset and self._must_wait(number, file, waiting_loggers):
-                waiting_loggers.add(self.pattern.key_of(file.name))
-            elif chunk := self._read_file(entry, file, room, is_settled=is_settled):
-                self._chunks += [chunk] if chunk.following != entry else []
-                room = 0 if chunk.has_more else room - len(chunk.rows)
-                self._has_more |= chunk.has_more
+            else:
+                due.append((number, file))
+        self._turns.plan(
+            (
+                DueFile(number, self._key_of(number), self._ledger.entries[number].read.offset, file.size)
+                for number, file in sorted(due, key=self._age)
+            ),
+            now_s,
+        )
+        self._is_awaiting_file, self._loggers_with_copies = False, set()
 
-    def _must_wait(self, number: int, file: LogFile, waiting_loggers: set[str]) -> bool:
-        """Whether a new file may be a copy, or follows one."""
-        if waiting_loggers and self.pattern.key_of(file.name) in waiting_loggers:
-            return True
+    def _key_of(self, number: int) -> str:
+        """The name stands in until the key is decided."""
+        return self.address.options.get("key") or self._keys.of.get(number) or self._tracker.files[number].name
+
+    def _is_settled(self, number: int) -> bool:
+        return self._tracker.unchanged_s(number, time.monotonic()) >= self._settle_s
+
+    def _read_chunks(self) -> None:
+        while self._turns and self._room():
+            logger, files = self._turns.begin()
+            self._turns.end(logger, has_more=self._read_logger(files))
+
+    def _room(self) -> int:
+        """For rows in the batch. A file that has more ends it, because a batch has one chunk of each."""
+        if len(self._chunks) == BATCH_FILES_MAX or (self._chunks and self._chunks[-1].has_more):
+            return 0
+        return BATCH_RECORDS_MAX - sum(len(chunk.rows) for chunk in self._chunks)
+
+    def _read_logger(self, files: Sequence[DueFile]) -> bool:
+        """Whether it has more rows that can be read at once. New files do not overtake one that may be a copy."""
+        for due in files:
+            if due.logger in self._loggers_with_copies and not due.offset:
+                continue
+            if not self._room():
+                return True
+            match self._read_due(due):
+                case _Outcome.HAS_MORE:
+                    return True
+                case _Outcome.WAITS:
+                    self._is_awaiting_file = True
+                    return False
+                case _Outcome.MAY_BE_COPY:
+                    self._loggers_with_copies.add(due.logger)
+                    self._turns.remove(due)
+                case _Outcome.FINISHED:
+                    self._turns.remove(due)
+        return False
+
+    def _read_due(self, due: DueFile) -> _Outcome:
+        entry, file = self._ledger.entries[due.number], self._tracker.files[due.number]
+        if not entry.read.offset and (due.number in self._tracker.unconfirmed or self._tracker.may_be_rewrite(entry)):
+            return _Outcome.WAITS
+        self._problems.pop(due.number, None)
+        is_settled = self._is_settled(due.number)
         try:
-            return self._tracker.may_be_copy(number, time.monotonic())
+            if not entry.read.offset and self._may_be_copy(due.number):
+                return _Outcome.MAY_BE_COPY
+            chunk = self._read_file(entry, file, is_settled=is_settled)
+            if chunk.rows and due.number not in self._keys.of:
+                self._keys.decide(due.number, chunk.rows)
+                return _Outcome.WAITS  # for its place among the files of that logger
         except Replaced:
-            return True
-        except OSError:  # reading reports it
-            return False
+            return _Outcome.WAITS
+        except (OSError, Refused) as error:
+            self._note_problem(due.number, error)
+            if isinstance(error, Refused):
+                self._examined[due.number] = file, is_settled
+            return _Outcome.FINISHED
+        if chunk.problem:
+            self._note_problem(due.number, chunk.problem)
+        if chunk.following != entry:
+            self._chunks.append(chunk)
+            self._waiting_since_s[due.number] = self._turns.waiting_since_s(due)
+        self._turns.advance(due, chunk.following.read.offset, len(chunk.rows))
+        if chunk.has_more:
+            return _Outcome.HAS_MORE
+        self._examined[due.number] = file, is_settled
+        return _Outcome.FINISHED
+
+    def _note_problem(self, number: int, error: OSError | Refused) -> None:
+        if isinstance(error, Refused):
+            reason = f"{error.message} ({error.hint})" if error.hint else error.message
+        else:
+            reason = str(error.strerror)
+        self._problems[number] = f"{self._tracker.files[number].name}: {reason}"
+
+    def _may_be_copy(self, number: int) -> bool:
+        files = self._tracker.files
+        originals = (
+            other
+            for key in self._naming.possible_keys(files[number].name)
+            for other in self._keys.newest(key)[:SIBLINGS_MAX]
+            if other in files
+        )
+        return self._tracker.may_be_copy(number, originals, time.monotonic())
 
     def _age(self, item: tuple[int, LogFile]) -> tuple[int, bool, bool, str]:
         number, file = item
         return file.modified_ns, not self._ledger.entries[number].read.offset, not is_rotated(file.name), file.name
 
-    def _read_file(self, entry: FileEntry, file: LogFile, room: int, *, is_settled: bool) -> Chunk | None:
-        self._problems.pop(entry.number, None)
-        try:
-            entries = ChainMap({chunk.entry.number: chunk.following for chunk in self._chunks}, self._ledger.entries)
-            entry = self._twins.advanced(entry, self._tracker.files, entries)
-            chunk = read_chunk(file, entry, self.reader, room, is_settled=is_settled)
-        except Replaced:
-            return None
-        except OSError as error:
-            self._problems[entry.number] = f"{file.name}: {error.strerror}"
-            return None
+    def _read_file(self, entry: FileEntry, file: LogFile, *, is_settled: bool) -> Chunk:
+        """Raises Replaced or OSError."""
+        entries = ChainMap({chunk.entry.number: chunk.following for chunk in self._chunks}, self._ledger.entries)
+        siblings = [number for number in self._keys.newest(entry.key)[:SIBLINGS_MAX] if number in entries]
+        entry = self._twins.advanced(entry, siblings, self._tracker.files, entries)
+        chunk = read_chunk(file, entry, self.reader, self._room(), is_settled=is_settled)
         if self.clock_changes.is_needed:
-            self.clock_changes.resolve(chunk, entry.pace if entry.pace.time_s else self._earlier_pace(file, entries))
-        if chunk.problem:
-            hint = f" ({chunk.problem.hint})" if chunk.problem.hint else ""
-            self._problems[entry.number] = f"{file.name}: {chunk.problem.message}{hint}"
-        if not chunk.has_more:
-            self._examined[entry.number] = file, is_settled
+            self.clock_changes.resolve(chunk, entry.pace if entry.pace.time_s else self._earlier_pace(entry, entries))
         return chunk
 
-    def _earlier_pace(self, file: LogFile, entries: Mapping[int, FileEntry]) -> Pace:
+    def _earlier_pace(self, entry: FileEntry, entries: Mapping[int, FileEntry]) -> Pace:
         """That of the logger's previous file, since it may rotate within a repeated hour."""
-        key, modified_s = self.pattern.key_of(file.name), file.modified_ns // 10**9
-        earlier = (entry for entry in entries.values() if entry.pace.time_s and entry.modified_s <= modified_s)
-        for entry in sorted(earlier, key=lambda entry: (entry.modified_s, entry.pace), reverse=True):
-            other = self._tracker.files.get(entry.number)
-            if self.pattern.key_of(other.name if other else entry.name) == key:
-                return entry.pace
-        return Pace()
+        others = filter(None, map(entries.get, self._keys.newest(entry.key)))
+        earlier = (other for other in others if other.pace.time_s and other.modified_s <= entry.modified_s)
+        return max(((other.modified_s, other.pace) for other in islice(earlier, SIBLINGS_MAX)), default=(0, Pace()))[1]
 
     def _check_unfinished(self, entry: FileEntry, file: LogFile, now_s: float) -> None:
         is_new = entry.state & (State.UNREAD | State.REPORTED) == State.UNREAD and entry.number not in self._problems
@@ -363,22 +461,27 @@ class FileFollower(LiveSource):
             )
             self._ledger.put(entry.with_state(State.REPORTED))
 
-    def _records(self, chunk: Chunk, now_ms: int) -> list[Record]:
+    def _records(self, chunk: Chunk, now_ms: int) -> Sequence[Record]:
         backlog = self._backlogs.get(chunk.entry.number, _Backlog())
         old = [row for row in chunk.rows if chunk.start + row.end <= backlog.size]
         if backlog.time_ms and len(old) >= BACKLOG_ROWS_MIN:
             text = "rows that were written while the stage did not run have the time of their file's last change"
-            self._notices.add("backlog", f"{text}, which distorts windows; declare their `time` in `fields`")
-        return [
-            *self.records_of(chunk.file, old, backlog.time_ms or now_ms, backlog.headers),
-            *self.records_of(chunk.file, chunk.rows[len(old) :], now_ms),
+            self.time_notices.add("backlog", f"{text}, which distorts windows; declare their `time` in `fields`")
+        key = self._key_of(chunk.entry.number)
+        records = [
+            *self.records_of(chunk.file, old, backlog.time_ms or now_ms, backlog.headers, key),
+            *self.records_of(chunk.file, chunk.rows[len(old) :], now_ms, (), key),
         ]
+        return self.as_queued(records, self._waiting_since_s[chunk.entry.number])
 
-    def records_of(self, file: LogFile, rows: Sequence[Row], time_ms: int, headers: Headers = ()) -> list[Record]:
-        """The records for rows of a file."""
-        key = (self.address.options.get("key") or self.pattern.key_of(file.name)).encode(errors="replace")
+    def records_of(
+        self, file: LogFile, rows: Sequence[Row], time_ms: int, headers: Headers = (), key: str = ""
+    ) -> list[Record]:
+        """The records for rows of a file. Without a `key`, it raises like `Evidence.proved_key`."""
+        key = key or self.address.options.get("key") or self._evidence.proved_key(file, rows) or ""
+        encoded_key = key.encode(errors="replace")
         headers = ((FILE_HEADER, file.name.encode(errors="replace")), *headers)
-        records = [Record(key, row.value, headers + row.headers, time_ms) for row in rows]
+        records = [Record(encoded_key, row.value, headers + row.headers, time_ms) for row in rows]
         for index, row in enumerate(rows):
             if row.fault:
                 records[index] = malformed(records[index], ascii(file.name).strip("'") + f": {row.fault}")

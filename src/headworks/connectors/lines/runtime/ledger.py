@@ -1,7 +1,8 @@
 """How far each file has been read. This is the stage's position, so it is committed with the records.
 
 The note of a position has only 4 KiB. So it holds the entries that have changed since a *checkpoint*, and names that
-checkpoint. A new checkpoint replaces the one before the last, which no committed position needs any more.
+checkpoint by its digest. A checkpoint is a *base* with all entries, and a chain of *additions* with later changes, so
+its cost follows the changes. A new base replaces the one before the last, which no committed position needs any more.
 
 Read next: `tracker.py`.
 """
@@ -11,15 +12,22 @@ import struct
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Iterable, Mapping
 from enum import IntEnum, IntFlag
-from typing import NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from headworks.connectors.lines.runtime.listing import BIRTH_BYTES, DIGEST_BYTES, FILES_MAX, UNKNOWN_BIRTH, short_digest
+from headworks.connectors.lines.runtime.naming import KEY_DIGEST_BYTES
 
-NOTE_ENTRIES_MAX = 36
+NOTE_ENTRIES_MAX = 35
 BATCH_FILES_MAX = 16  # whose entries one batch can add to the note
+ADDITION_ENTRIES_MAX = 500
+BASE_SLOTS = 2  # the additions are in the slots after them
 NAME_BYTES = 20
-_ENTRY = struct.Struct(f"<I6s6s{NAME_BYTES}sQ6sQ6sIBI4B{BIRTH_BYTES}sx")  # a multiple of 3 bytes, for Base64
-_NOTE = re.compile(r"files=1&at=(\d+)&base=(\d+)\.([0-9a-f]*)&changed=([\w-]*)", re.ASCII)
+NO_KEY = bytes(KEY_DIGEST_BYTES)
+_FIELDS = f"<I6s6s{NAME_BYTES}sQ6sQ6sIBI4B{BIRTH_BYTES}s"
+_ENTRY = struct.Struct(f"{_FIELDS}{KEY_DIGEST_BYTES}s")  # a multiple of 3 bytes, for Base64
+_ENTRY_UP_TO_0_6 = struct.Struct(f"{_FIELDS}x")
+_VERSION = "2."  # precedes entries that have a key
+_NOTE = re.compile(r"files=1&at=(\d+)&base=(\d+)\.([0-9a-f]*)&changed=([\w.-]*)", re.ASCII)
 
 
 class State(IntFlag):
@@ -29,6 +37,7 @@ class State(IntFlag):
     TORN = 2  # the offset is within a line
     GONE = 4  # the file has vanished, but may return
     REPORTED = 8  # its unfinished last line
+    OLD_KEY = 16  # its logger has had its key since a release that took any likely digits for a date
 
 
 class Mark(NamedTuple):
@@ -72,6 +81,7 @@ class FileEntry(NamedTuple):
     state: State = State(0)
     pace: Pace = Pace()
     birth: bytes = UNKNOWN_BIRTH
+    key: bytes = NO_KEY  # a digest
 
     @property
     def name(self) -> str:
@@ -84,10 +94,10 @@ class FileEntry(NamedTuple):
 
 
 class Checkpoints(Protocol):
-    """Durable storage for two strings."""
+    """Durable storage for numbered strings."""
 
-    def load(self, slot: int) -> str:
-        """Empty if nothing is stored. Raises Unavailable."""
+    def load(self) -> Mapping[int, str]:
+        """By slot. Raises Unavailable."""
 
     def store(self, slot: int, text: str) -> None:
         """Raises Unavailable."""
@@ -105,6 +115,7 @@ class Ledger:
         self._changed = dict[int, FileEntry]()
         self.at_ms = self._generation = 0
         self._digest = ""
+        self._additions = self._added_entries = 0
         self.is_damaged = False
         match = _NOTE.fullmatch(note)
         self.is_new = match is None
@@ -117,11 +128,15 @@ class Ledger:
         self._last_number = max(self.entries, default=0)
 
     def _load_checkpoint(self) -> None:
-        text = self._checkpoints.load(self._generation % 2)
-        self.is_damaged = short_digest(text.encode()).hex() != self._digest
+        slots = self._checkpoints.load()
+        texts, digest = _chain(slots, self._generation, self._digest)
+        self.is_damaged = digest != self._digest
         if self.is_damaged:
-            text = self._checkpoints.load((self._generation + 1) % 2) or text
-        self.entries = {entry.number: entry for entry in _unpacked(text)}
+            texts = max(_chain(slots, self._generation + 1, self._digest)[0], texts, key=len)
+        parts = list(map(_unpacked, texts))
+        self.entries = {entry.number: entry for part in parts for entry in part}
+        self._additions = len(parts) - 1
+        self._added_entries = sum(map(len, parts[1:]))
 
     def new_entry(self, inode: bytes) -> FileEntry:
         """An entry that `put` has yet to add."""
@@ -134,22 +149,35 @@ class Ledger:
             self.entries[entry.number] = self._changed[entry.number] = entry
 
     def make_room(self) -> None:
-        """Write a checkpoint if the next batch might overflow the note. Call it only when all notes are committed.
-
-        The longest-vanished files are forgotten beyond `FILES_MAX`.
-        """
+        """Write a checkpoint if the next batch might overflow the note. Call it only when all notes are committed."""
         if len(self._changed) + BATCH_FILES_MAX <= NOTE_ENTRIES_MAX and not self.is_damaged:
             return
+        room = min(ADDITION_ENTRIES_MAX, len(self.entries) // 2 - self._added_entries)
+        if self._generation and len(self._changed) <= room and not self.is_damaged:
+            self._store_addition()
+        else:
+            self._store_base()
+        self._changed = {}
+
+    def _store_addition(self) -> None:
+        text = self._digest + _packed(self._changed.values())
+        self._checkpoints.store(BASE_SLOTS + self._additions, text)
+        self._digest = _digest_of(text)
+        self._additions += 1
+        self._added_entries += len(self._changed)
+
+    def _store_base(self) -> None:
+        """The longest-vanished files are forgotten beyond `FILES_MAX`."""
         useful = [entry for entry in self.entries.values() if entry.read.offset or State.GONE not in entry.state]
         kept = sorted(useful, key=lambda entry: (State.GONE in entry.state, -entry.modified_s))
         present = sum(State.GONE not in entry.state for entry in kept)
         kept = kept[: max(present, FILES_MAX)]
         text = _packed(kept)
-        self._checkpoints.store((self._generation + 1) % 2, text)
+        self._checkpoints.store((self._generation + 1) % BASE_SLOTS, text)
         self._generation += 1
-        self._digest = short_digest(text.encode()).hex()
+        self._digest = _digest_of(text)
         self.entries = {entry.number: entry for entry in kept}
-        self._changed = {}
+        self._additions = self._added_entries = 0
         self.is_damaged = False
 
     def note(self, advanced: Mapping[int, FileEntry] = {}) -> str:
@@ -158,18 +186,38 @@ class Ledger:
         return f"files=1&at={self.at_ms}&base={self._generation}.{self._digest}&changed={changed}"
 
 
+def _digest_of(text: str) -> str:
+    return short_digest(text.encode()).hex()
+
+
+def _chain(slots: Mapping[int, str], generation: int, last_digest: str) -> tuple[list[str], str]:
+    """A base with its additions up to a digest, and the digest reached. Each addition begins with the one before."""
+    if not (base := slots.get(generation % BASE_SLOTS)):
+        return [], _digest_of("")
+    texts, digest = [base], _digest_of(base)
+    while digest != last_digest and (addition := slots.get(BASE_SLOTS + len(texts) - 1, "")).startswith(digest):
+        texts.append(addition.removeprefix(digest))
+        digest = _digest_of(addition)
+    return texts, digest
+
+
 def _packed(entries: Iterable[FileEntry]) -> str:
     parts = (
-        _ENTRY.pack(*entry[:4], *entry.first, *entry.read, entry.modified_s, entry.state, *entry.pace, entry.birth)
+        _ENTRY.pack(*entry[:4], *entry.first, *entry.read, entry.modified_s, entry.state, *entry.pace, *entry[-2:])
         for entry in entries
     )
-    return urlsafe_b64encode(b"".join(parts)).decode()
+    return _VERSION + urlsafe_b64encode(b"".join(parts)).decode()
 
 
 def _unpacked(text: str) -> list[FileEntry]:
-    entries = []
-    for number, inode, name, end, *rest, birth in _ENTRY.iter_unpack(urlsafe_b64decode(text)):
-        first, read, (modified_s, state), pace = Mark(*rest[:2]), Mark(*rest[2:4]), rest[4:6], Pace(*rest[6:])
-        name_end = end.rstrip(b"\0")
-        entries.append(FileEntry(number, inode, name, name_end, first, read, modified_s, State(state), pace, birth))
-    return entries
+    if text.startswith(_VERSION):
+        return [_entry_of(*fields) for fields in _ENTRY.iter_unpack(urlsafe_b64decode(text.removeprefix(_VERSION)))]
+    entries = (_entry_of(*fields, NO_KEY) for fields in _ENTRY_UP_TO_0_6.iter_unpack(urlsafe_b64decode(text)))
+    return [entry.with_state(State.OLD_KEY, is_set=bool(entry.read.offset)) for entry in entries]
+
+
+def _entry_of(number: int, inode: bytes, name: bytes, name_end: bytes, *rest: Any) -> FileEntry:
+    first, read, (modified_s, state), pace = Mark(*rest[:2]), Mark(*rest[2:4]), rest[4:6], Pace(*rest[6:-2])
+    return FileEntry(
+        number, inode, name, name_end.rstrip(b"\0"), first, read, modified_s, State(state), pace, *rest[-2:]
+    )

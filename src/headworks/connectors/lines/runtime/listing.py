@@ -11,6 +11,7 @@ from hashlib import blake2b
 from pathlib import PurePath
 from typing import BinaryIO, NamedTuple
 
+from headworks.connectors.lines.declaration import KEY_PLACEHOLDER
 from headworks.errors import Refused
 from headworks.native.birth_times import birth_ns
 
@@ -19,10 +20,6 @@ DIGEST_BYTES = 6
 BIRTH_BYTES = 3
 UNKNOWN_BIRTH = bytes(BIRTH_BYTES)
 _ROTATION = re.compile(r"[._-][0-9][0-9._-]*$|\.old$")
-_EXTENSION = re.compile(r"\.[A-Za-z]\w*([._-][0-9][0-9._-]*|\.(old|bak|done))?$|(?<=[A-Za-z])\.[0-9]+$")
-_DATE = re.compile(
-    r"(?<!\d)((19|20)\d\d[-_.]?[01]\d([-_.]?[0-3]\d([-_.T ]?\d\d){0,3})?|\d\d[-_.]\d\d[-_.]20\d\d)(?!\d)"
-)
 
 
 class Replaced(Exception):
@@ -60,6 +57,11 @@ def short_digest(data: bytes) -> bytes:
     return blake2b(data, digest_size=DIGEST_BYTES).digest()
 
 
+def name_digest(name: str) -> bytes:
+    """Identifies a name in a position."""
+    return short_digest(os.fsencode(name))
+
+
 def is_rotated(name: str) -> bool:
     """Whether a name has a suffix after its extension, as in `plant.csv.1`."""
     return bool(_ROTATION.search(name)) and "." in base_name(name)
@@ -68,6 +70,11 @@ def is_rotated(name: str) -> bool:
 def base_name(name: str) -> str:
     """A name without the suffix of a rotation or a backup."""
     return _ROTATION.sub("", name)
+
+
+def original_name(name: str) -> str:
+    """`plant.csv` for each of its generations. Unlike `base_name`, it keeps the number in `plant-2`."""
+    return base_name(name) if is_rotated(name) else name
 
 
 def _birth_of(path: str, status: os.stat_result) -> bytes:
@@ -81,29 +88,25 @@ def _inode_of(name: str, status: os.stat_result) -> bytes:
 
 
 class FilePattern:
-    """A path with wildcards. `root` is the directory before the first."""
+    """A path with wildcards, of which `{key}` is one. `root` is the directory before the first."""
 
     def __init__(self, text: str) -> None:
+        self.text = text
+        text = text.replace(KEY_PLACEHOLDER, "?*")
         self._directories, self._name = os.path.split(text)
         self.root = self._directories
         while re.search(r"[*?\[]", self.root):
             self.root = os.path.dirname(self.root)
         self.has_wildcards = bool(re.search(r"[*?\[]", text))
-        self._text = text
+        self._glob = text
 
     def name_of(self, path: str) -> str:
         """The path below `root`, with slashes."""
         return PurePath(path[len(self.root) :].lstrip("/" + os.sep)).as_posix()
 
-    def key_of(self, name: str) -> str:
-        """The part of a name that is the same in all files of a logger."""
-        words = _DATE.sub("", _EXTENSION.sub("", name)).split("/")
-        key = "/".join(filter(None, (word.strip("-_. ") for word in words)))
-        return key or os.path.basename(os.path.abspath(self.root))
-
     def paths(self) -> list[str]:
         """The paths that match exactly. One without wildcards need not exist."""
-        return sorted(glob.glob(self._text)) if self.has_wildcards else [self._text]
+        return sorted(glob.glob(self._glob)) if self.has_wildcards else [self._glob]
 
     def list_files(self, known_inodes: Container[bytes] = ()) -> list[LogFile]:
         """Each file once, even if it has several names. Raises OSError or Refused."""

@@ -7,6 +7,7 @@ from collections import deque
 
 from headworks.connector_api.fields import parse_rule
 from headworks.connectors.lines.runtime.listing import FILES_MAX, FilePattern
+from headworks.connectors.lines.runtime.naming import Naming
 from headworks.connectors.lines.runtime.rows import ROW_BYTES_MAX, RowReader
 from headworks.errors import Refused
 from headworks.foundation.control_characters import escape_controls
@@ -33,6 +34,8 @@ class FilePoller(LiveSource):
         super().__init__(route)
         self.address = address = route.source
         self._pattern = FilePattern(address.place)
+        self._naming = Naming(self._pattern)
+        self._keys = dict[str, str]()  # by path
         self._format = route.spec.payload_format or "json"
         self._reader = RowReader(address, self._format)
         self._schedule = PollSchedule(duration(address.options["every"]))
@@ -83,8 +86,11 @@ class FilePoller(LiveSource):
 
     def read_file(self, path: str) -> list[Record]:
         """Only JSON can express a bad reading. In other formats, the device just becomes overdue."""
-        key = self.address.options.get("key") or self._pattern.name_of(path).encode(errors="replace").decode()
+        name = self._pattern.name_of(path).encode(errors="replace").decode()
+        key = self.address.options.get("key") or self._keys.get(path, name)
         try:
+            if self._naming.is_stated and path not in self._keys:
+                key = self._keys[path] = self._naming.stated_key(name)
             value = self._value(path)
             self._faults.pop(key, None)
         except (OSError, ValueError, Refused) as error:

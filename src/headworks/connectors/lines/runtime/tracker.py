@@ -3,21 +3,27 @@
 Neither a name nor an inode identifies a file: rotation changes the name, copying changes the inode, and both are
 reused. Nor does the first line, because all files of a logger have the same header. So an entry belongs to a file only
 if that still has the bytes of its mark. The inode and the name merely select the first candidates, which keeps apart
-files that happen to have the same content. Rows without a time can recur in the next file, so there a new name must
-also look like a renaming. A file that continues a vanished one may lack its last rows, which is reported.
+files that happen to have the same content. Idle devices write the same rows, so a file under a new name must also be
+able to have the entry's key, unless its inode and creation time prove a renaming. Rows without a time can even recur in
+the next file of a logger. A file that continues a vanished one may lack its last rows, which is reported.
 """
 
-import os
-import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from heapq import nlargest
 from operator import attrgetter
 
 from headworks.connectors.lines.runtime.chunks import MARK_BYTES, line_start, mark_at, read_at
-from headworks.connectors.lines.runtime.ledger import NAME_BYTES, FileEntry, Ledger, Mark, Pass, State
-from headworks.connectors.lines.runtime.listing import UNKNOWN_BIRTH, LogFile, base_name, is_rotated, short_digest
+from headworks.connectors.lines.runtime.ledger import NAME_BYTES, NO_KEY, FileEntry, Ledger, Mark, Pass, State
+from headworks.connectors.lines.runtime.listing import (
+    UNKNOWN_BIRTH,
+    LogFile,
+    base_name,
+    is_rotated,
+    name_digest,
+    original_name,
+)
+from headworks.connectors.lines.runtime.naming import Naming
 from headworks.foundation.sizes import first_few
 
 MISSING_S = 2.0  # a listing can miss a file that is being renamed or rewritten
@@ -26,20 +32,22 @@ COPY_S = 10.0  # between a copy and the truncation of its original
 COPYING_S_MAX = 120.0  # a file that still grows like another is a logger's own
 ACTIVE_S = 60.0  # a file that has changed since may have got rows just before it vanished
 RECENT_S = 3600  # likewise before an outage, relative to the newest file
-ORIGINALS_MAX = 32  # the newest files, of which a new one may be a copy
-_SUFFIXES = re.compile(r"(\.[A-Za-z]\w*)?(\.[0-9]{1,3}|\.old)?$")  # an extension and a generation
 
 
 class Tracker:
-    """`files` has the file of each entry, by number. Times are monotonic."""
+    """`files` has the file of each entry, by number. Times are monotonic.
 
-    def __init__(self, ledger: Ledger, report: Callable[[str], None], *, have_time: bool) -> None:
+    A listing is not atomic. During a rotation, it can show the new `tank.csv` but miss `tank.csv.1`, which has to be
+    read first. So a file is `unconfirmed` until its first lines have been seen before a listing began.
+    """
+
+    def __init__(self, ledger: Ledger, naming: Naming, report: Callable[[str], None], *, have_time: bool) -> None:
         self._have_time = have_time
-        self._ledger, self._report = ledger, report
+        self._ledger, self._naming, self._report = ledger, naming, report
         self.files = dict[int, LogFile]()
+        self.unconfirmed = set[int]()
         self._free = dict[str, LogFile]()  # by path, during an update
-        self._names = set[bytes]()  # the digests of the listed names
-        self._known_names = set[bytes]()  # likewise of the entries
+        self._named = dict[bytes, LogFile]()  # the listed files, by the digest of the name
         self._lookalikes = dict[int, str]()  # by entry, the name of a new file that has its mark
         self._marks: defaultdict[LogFile, dict[int, Mark]] = defaultdict(dict)
         self._versions = dict[int, tuple[int, int]]()  # the size and time of each file
@@ -77,24 +85,22 @@ class Tracker:
     def update(self, listing: Sequence[LogFile], now_s: float) -> None:
         """Raises Replaced if the listing is out of date."""
         self._free = {file.path: file for file in listing}
-        self._names, self._lookalikes = set(map(_name_digest, listing)), {}
+        self._named = {_name_digest(file): file for file in listing}
+        self._lookalikes = {}
         self._marks = defaultdict(dict, {file: self._marks[file] for file in listing if file in self._marks})
         present = self._entries(is_gone=False)
-        self._known_names = {entry.name_digest for entry in present}
         started = [entry for entry in present if entry.read.offset]
         unstarted = [entry for entry in present if not entry.read.offset]
         located = self._locate(started)
-        located |= self._claim([entry for entry in started if entry.number not in located], _anything, _anything)
-        shortened = self._short_copies([entry for entry in started if entry.number not in located], listing)
+        located |= self._copies([entry for entry in started if entry.number not in located])
+        shortened = self._short_copies([entry for entry in started if entry.number not in located])
         located |= self._returned()
         taken = {file.inode for file in (*located.values(), *(file for file, _ in shortened))}
         located |= self._locate(unstarted)
         missing = [entry for entry in unstarted if entry.number not in located]
         copied = {entry.number for entry in missing if entry.inode in taken or self._has_copy(entry, listing)}
         torn = self._torn_inodes(located)
-        rewritten = {
-            entry.number for entry in started if entry.number not in located and self._is_begun_again(entry, listing)
-        }
+        rewritten = {entry.number for entry in started if entry.number not in located and self._is_begun_again(entry)}
         entries = [self._at(self._ledger.entries[number], file) for number, file in located.items()]
         files = list(located.values())
         for file, entry in [*shortened, *((file, None) for file in self._free.values() if file.is_selected)]:
@@ -104,14 +110,17 @@ class Tracker:
         self._report_replacements(located, listing)
         self._report_refills(located)
         self.files = {entry.number: file for entry, file in zip(entries, files, strict=True)}
+        self.unconfirmed = {entry.number for entry in entries if self._has_new_lines(entry)}
         for entry in entries:
             is_torn = entry.inode in torn and not entry.read.offset
             self._note_present(entry.with_state(State.TORN) if is_torn else entry, now_s)
         for entry in present:
             if entry.number not in self.files:
-                self._note_missing(
-                    entry, now_s, listing, is_copy=entry.number in copied, is_rewritten=entry.number in rewritten
-                )
+                self._note_missing(entry, now_s, is_copy=entry.number in copied, is_rewritten=entry.number in rewritten)
+
+    def _has_new_lines(self, entry: FileEntry) -> bool:
+        before = self._ledger.entries.get(entry.number)
+        return not entry.read.offset and entry.first != (before.first if before else Mark())
 
     def _entries(self, *, is_gone: bool) -> list[FileEntry]:
         return [entry for entry in self._ledger.entries.values() if (State.GONE in entry.state) == is_gone]
@@ -119,27 +128,34 @@ class Tracker:
     # --- finding the file of an entry
 
     def _locate(self, entries: Sequence[FileEntry]) -> dict[int, LogFile]:
-        located = self._claim(entries, attrgetter("inode"), attrgetter("inode"))
+        located = self._claim(entries, attrgetter("inode"), lambda file: [file.inode])
         entries = [entry for entry in entries if entry.number not in located]
-        return located | self._claim(entries, attrgetter("name_digest"), _name_digest)
+        return located | self._claim(entries, attrgetter("name_digest"), lambda file: [_name_digest(file)])
+
+    def _copies(self, missing: Sequence[FileEntry]) -> dict[int, LogFile]:
+        """Files that have both another inode and another name."""
+        located = self._claim(missing, attrgetter("name_digest"), lambda file: [name_digest(base_name(file.name))])
+        missing = [entry for entry in missing if entry.number not in located]
+        return located | self._claim(missing, attrgetter("key"), lambda file: self._naming.possible_keys(file.name))
 
     def _returned(self) -> dict[int, LogFile]:
         """Files that are back, as after a share was unmounted. Content alone could match an unrelated file by now."""
-        gone = [entry for entry in self._entries(is_gone=True) if entry.read.offset]
-        located = self._claim(gone, attrgetter("name_digest"), _name_digest)
+        gone = [entry for entry in self._entries(is_gone=True) if entry.read.offset] if self._free else []
+        located = self._claim(gone, attrgetter("name_digest"), lambda file: [_name_digest(file)])
         gone = [entry for entry in gone if entry.number not in located]
-        return located | self._claim(gone, attrgetter("modified_s"), _modified_s)
+        return located | self._claim(gone, attrgetter("modified_s"), lambda file: [_modified_s(file)])
 
     def _claim(
         self,
         entries: Sequence[FileEntry],
         of_entry: Callable[[FileEntry], object],
-        of_file: Callable[[LogFile], object],
+        of_file: Callable[[LogFile], Iterable[object]],
     ) -> dict[int, LogFile]:
         """Give each entry a free file that has the same property, and its mark. Longer marks are stronger evidence."""
         candidates = defaultdict[object, list[LogFile]](list)
         for file in self._free.values() if entries else ():
-            candidates[of_file(file)].append(file)
+            for value in of_file(file):
+                candidates[value].append(file)
         located = {}
         for entry in sorted(entries, key=lambda entry: -entry.read.offset):
             for file in candidates[of_entry(entry)]:
@@ -155,29 +171,38 @@ class Tracker:
         """Whether a file that has the bytes of an entry can be that file under a new name.
 
         Without times in the rows, Tuesday's file may begin with all the rows of Monday's, and get its inode once that
-        is deleted. So `tank.csv` can become `tank.csv.1`, which has its stem. `monday.csv` can become `tuesday.csv`
-        only if the time of modification is unchanged, or a new `monday.csv` has appeared, as after a rotation.
+        is deleted. So `tank.csv` can become `tank.csv.1`, but Monday's name can become Tuesday's only if the time of
+        modification is unchanged, or a new file has Monday's name, as after a rotation.
         """
-        stem = _SUFFIXES.sub("", entry.name_end.decode(errors="ignore"))
-        has_stem = bool(re.search(re.escape(stem) + "(?![0-9A-Za-z])", file.name))
-        names = {_name_digest(file), short_digest(os.fsencode(base_name(file.name)))}
-        is_of_another_logger = not has_stem and entry.name_digest not in names and names & self._known_names
-        if is_of_another_logger and not _is_same_file(entry, file):
+        if _is_same_file(entry, file) and (entry.birth == file.birth != UNKNOWN_BIRTH or not file.is_selected):
+            return True
+        if not self._is_of_logger(entry, file):
             return False
         is_unique = self._have_time and entry.pace.current == Pass.ONLY
-        if is_unique or not (entry.read.offset and file.is_selected) or _modified_s(file) == entry.modified_s:
+        if is_unique or not entry.read.offset or _modified_s(file) == entry.modified_s:
             return True
-        is_name_reused = entry.name_digest in self._names
-        return is_name_reused or has_stem
+        return entry.name_digest in self._named or entry.name_digest == name_digest(base_name(file.name))
 
-    def _is_begun_again(self, missing: FileEntry, listing: Sequence[LogFile]) -> bool:
+    def _is_of_logger(self, entry: FileEntry, file: LogFile) -> bool:
+        if entry.name_digest in (_name_digest(file), name_digest(original_name(file.name))):
+            return True
+        key = self._naming.possible_keys(file.name).get(entry.key)
+        if _is_same_file(entry, file):
+            return bool(key) or entry.key == NO_KEY
+        is_name_reused = entry.name_digest in self._named
+        return key is not None and (is_name_reused or not self._naming.is_numbered_after(file.name, key))
+
+    def _is_truncated(self, missing: FileEntry) -> bool:
+        file = self._named.get(missing.name_digest)
+        return file is not None and file.inode == missing.inode
+
+    def _is_begun_again(self, missing: FileEntry) -> bool:
         """Whether a file of its name has its first row, but not yet its size."""
+        file = self._named.get(missing.name_digest)
+        if file is None or not missing.first.offset:
+            return False
         with suppress(OSError):
-            return bool(missing.first.offset) and any(
-                file.size < missing.read.offset and self._has_mark(file, missing.first)
-                for file in listing
-                if _name_digest(file) == missing.name_digest
-            )
+            return file.size < missing.read.offset and self._has_mark(file, missing.first)
         return False
 
     def _holds(self, file: LogFile, entry: FileEntry) -> bool:
@@ -197,9 +222,7 @@ class Tracker:
                 self._marks[file][offset] = mark_at(opened, offset)
         return self._marks[file][offset]
 
-    def _short_copies(
-        self, missing: Sequence[FileEntry], listing: Sequence[LogFile]
-    ) -> list[tuple[LogFile, FileEntry]]:
+    def _short_copies(self, missing: Sequence[FileEntry]) -> list[tuple[LogFile, FileEntry]]:
         """The copies that logrotate's `copytruncate` has made before the last rows that were read.
 
         `tank.csv` is copied with 100 rows, gets a 101st, which is read, and is truncated. The copy is too short for the
@@ -207,17 +230,19 @@ class Tracker:
         """
         copies = []
         for entry in missing:
-            if not entry.first.offset or not _is_truncated(entry, listing):
+            if not entry.first.offset or not self._is_truncated(entry):
                 continue
             for file in self._free.values():
                 with suppress(OSError):
                     if (
                         file.inode != entry.inode
                         and file.size < entry.read.offset
+                        and self._is_of_logger(entry, file)
                         and self._has_mark(file, entry.first)
                     ):
                         read = self._mark(file, file.size)
-                        copies.append((self._free.pop(file.path), entry._replace(read=read, state=State(0))))
+                        copied = entry._replace(read=read, state=entry.state & State.OLD_KEY)
+                        copies.append((self._free.pop(file.path), copied))
                         break
         return copies
 
@@ -228,6 +253,7 @@ class Tracker:
             (is_truncated or _name_digest(file) == unstarted.name_digest) and self._holds(file, unstarted)
             for file in listing
             if file.inode != unstarted.inode and _modified_s(file) >= unstarted.modified_s
+            if unstarted.key == NO_KEY or self._is_of_logger(unstarted, file)
         )
 
     def _torn_inodes(self, located: dict[int, LogFile]) -> set[bytes]:
@@ -280,7 +306,7 @@ class Tracker:
         names = []
         for number, file in () if self._have_time else located.items():
             entry = self._ledger.entries[number]
-            is_fully_read = not entry.state and entry.first.offset and entry.read.offset == file.size
+            is_fully_read = not entry.state & ~State.OLD_KEY and entry.first.offset and entry.read.offset == file.size
             is_touched = _is_same_file(entry, file) and _modified_s(file) != entry.modified_s
             if is_fully_read and is_touched and file.size < MARK_BYTES:
                 names.append(file.name)
@@ -325,15 +351,13 @@ class Tracker:
         self._unchecked.discard(number)
         self._ledger.put(entry)
 
-    def _note_missing(
-        self, entry: FileEntry, now_s: float, listing: Iterable[LogFile], *, is_copy: bool, is_rewritten: bool
-    ) -> None:
+    def _note_missing(self, entry: FileEntry, now_s: float, *, is_copy: bool, is_rewritten: bool) -> None:
         """If it `is_copy`, another entry has the same rows."""
         number = entry.number
         patience_s = REWRITE_S if is_rewritten else MISSING_S
         if not is_copy and now_s - self._missing_since.setdefault(number, now_s) < patience_s:
             return
-        is_truncated = _is_truncated(entry, listing)
+        is_truncated = self._is_truncated(entry)
         event = f"{entry.name} was {'truncated or rewritten' if is_truncated else 'deleted, moved or compressed'}"
         is_active = number in self._changed_at and now_s - self._changed_at[number] < ACTIVE_S
         again = "; its new content is read from the start, so rows may be repeated" * (is_truncated or is_rewritten)
@@ -356,11 +380,11 @@ class Tracker:
         """Whether another file had all its rows. So the next backup may overwrite `tank.csv.old` without a loss."""
         if not (self._have_time and entry.first.offset and entry.name.endswith(".old")) or State.UNREAD in entry.state:
             return False
-        others = (self._ledger.entries[number] for number in self.files)
+        others = (other for number in self.files if (other := self._ledger.entries[number]).key == entry.key)
         return any(other.first == entry.first and other.read.offset >= entry.read.offset for other in others)
 
-    def may_be_copy(self, number: int, now_s: float) -> bool:
-        """Whether a new file has to wait, because it repeats another that may be about to be truncated.
+    def may_be_copy(self, number: int, originals: Iterable[int], now_s: float) -> bool:
+        """Whether a new file has to wait, because it repeats one of the `originals`, which may soon be truncated.
 
         logrotate copies `tank.csv` to `tank.csv.1`, and truncates it a moment later. In between, the copy looks like a
         new file, whose rows would be stored twice. After `COPY_S` without a change, it counts as one.
@@ -370,12 +394,11 @@ class Tracker:
         file = self.files[number]
         if self.unchanged_s(number, now_s) >= COPY_S or now_s - self._listed_at[number] >= COPYING_S_MAX:
             return False
-        newest = nlargest(ORIGINALS_MAX, self.files, key=lambda other: self.files[other].modified_ns)
-        for other, original in self.files.items():
-            entry = self._ledger.entries[other]
+        for other in originals:
+            original, entry = self.files[other], self._ledger.entries[other]
             is_base = file.path.startswith(original.path)
             is_earlier = entry.read.offset or original.modified_ns < file.modified_ns
-            if other == number or not (is_base or (is_earlier and other in newest)):
+            if other == number or not (is_base or is_earlier):
                 continue
             own = self._mark(file, file.size)
             with suppress(PermissionError), original.opened() as opened:
@@ -396,20 +419,12 @@ def _is_same_file(entry: FileEntry, file: LogFile) -> bool:
     return entry.inode == file.inode and (entry.birth == file.birth or UNKNOWN_BIRTH in (entry.birth, file.birth))
 
 
-def _is_truncated(missing: FileEntry, listing: Iterable[LogFile]) -> bool:
-    return any(file.inode == missing.inode and _name_digest(file) == missing.name_digest for file in listing)
-
-
-def _anything(_: object) -> None:
-    """The property that all entries and files share."""
-
-
 def _known_mark(entry: FileEntry) -> Mark:
     return entry.read if entry.read.offset else entry.first
 
 
 def _name_digest(file: LogFile) -> bytes:
-    return short_digest(os.fsencode(file.name))
+    return name_digest(file.name)
 
 
 def _modified_s(file: LogFile) -> int:

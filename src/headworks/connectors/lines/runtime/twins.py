@@ -4,36 +4,39 @@ Equal rows with a time of their own are the same readings. Without one, a logger
 whichever way they are taken is reported.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from functools import lru_cache
-from heapq import nlargest
 from typing import BinaryIO
 
 from headworks.connectors.lines.runtime.chunks import CHUNK_BYTES, line_start, mark_at, read_at
 from headworks.connectors.lines.runtime.ledger import FileEntry, Mark, Pace, Pass, State
-from headworks.connectors.lines.runtime.listing import FILES_MAX, FilePattern, LogFile, is_rotated
+from headworks.connectors.lines.runtime.listing import LogFile, is_rotated, original_name
+from headworks.connectors.lines.runtime.naming import Naming
 
-SIBLINGS_MAX = 32  # the newest files of a logger that are compared
 TAIL_BYTES = 256  # of a predecessor, which are searched for in a new file
 
 
 class Twins:
     """If rows `have_time`, all files with the same key are compared; otherwise a file and its generations."""
 
-    def __init__(self, pattern: FilePattern, report: Callable[[str], None], *, have_time: bool) -> None:
-        self._key_of = lru_cache(2 * FILES_MAX)(pattern.key_of)
-        self._report, self._have_time = report, have_time
+    def __init__(self, naming: Naming, report: Callable[[str], None], *, have_time: bool) -> None:
+        self._naming, self._report, self._have_time = naming, report, have_time
         self._reported = dict[int, str]()  # the last occasion, by entry
 
-    def advanced(self, entry: FileEntry, files: Mapping[int, LogFile], entries: Mapping[int, FileEntry]) -> FileEntry:
-        """The entry after the rows that have been read from another file. Raises Replaced or OSError."""
+    def advanced(
+        self, entry: FileEntry, others: Sequence[int], files: Mapping[int, LogFile], entries: Mapping[int, FileEntry]
+    ) -> FileEntry:
+        """The entry after the rows that have been read from `others` of its key, which are sorted from the newest on.
+
+        Raises Replaced or OSError.
+        """
         file = files[entry.number]
-        for number in entries.keys() - files.keys() if self._have_time else ():
-            entry = self._after_vanished_backup(file, entry, entries[number])
-        siblings = (number for number, other in files.items() if other is not file and self._is_sibling(file, other))
+        for number in others if self._have_time else ():
+            if number not in files:
+                entry = self._after_vanished_backup(file, entry, entries[number])
+        siblings = (number for number in others if number in files and self._is_sibling(file, files[number]))
         doubts = list[tuple[str, Mark]]()
-        for rank, number in enumerate(nlargest(SIBLINGS_MAX, siblings, key=lambda number: files[number].modified_ns)):
+        for rank, number in enumerate(siblings):
             twin, other = entries[number], files[number]
             if twin.read.offset <= entry.read.offset or not (twin.first.offset or self._have_time):
                 continue
@@ -56,8 +59,6 @@ class Twins:
         is_ahead = backup.first.offset and entry.read.offset < backup.read.offset <= file.size
         if not (is_ahead and backup.name.endswith(".old") and backup.pace.current == Pass.ONLY):
             return entry
-        if self._key_of(backup.name) != self._key_of(file.name):
-            return entry
         with file.opened() as opened:
             if any(mark_at(opened, mark.offset) != mark for mark in (backup.first, backup.read)):
                 return entry
@@ -65,9 +66,8 @@ class Twins:
         return skipped.with_state(State.TORN, is_set=State.TORN in backup.state)
 
     def _is_sibling(self, file: LogFile, other: LogFile) -> bool:
-        if file.path.startswith(other.path) or other.path.startswith(file.path):
-            return True
-        return (self._have_time or not other.is_selected) and self._key_of(file.name) == self._key_of(other.name)
+        is_generation = file.path.startswith(other.path) or other.path.startswith(file.path)
+        return other is not file and (is_generation or self._have_time or not other.is_selected)
 
     def _compared(self, file: LogFile, entry: FileEntry, other: LogFile, twin: FileEntry) -> tuple[FileEntry, str]:
         """The entry after the rows that count as those of its twin, and the text of an incident if that is in doubt.
@@ -84,6 +84,8 @@ class Twins:
         if self._have_time and twin.pace.current == Pass.ONLY:  # in a repeated hour, equal times prove nothing
             is_edited = shares_several and end < min(file.size, twin.read.offset)
             doubt = f"{alike} and then differs, so rows may be repeated" if is_edited else ""
+            if entry.read.offset < end == file.size == other.size and self._may_be_two_devices(file, other):
+                doubt = f"{alike} and is taken for a copy; if they are two devices, put `{{key}}` in the pattern"
             return (skipped if end > entry.read.offset else entry), doubt
         if end <= entry.read.offset:
             return entry, ""
@@ -93,6 +95,12 @@ class Twins:
         if is_banner and not self._have_time:
             return entry, ""
         return entry, f"{alike} and is read anyway, so rows may be repeated"
+
+    def _may_be_two_devices(self, file: LogFile, other: LogFile) -> bool:
+        """The serial numbers 270105 and 270106 both pass for dates, if the first rows are from that week."""
+        if self._naming.is_stated or original_name(file.name) == original_name(other.name):
+            return False
+        return bool(self._naming.date_parts(file.name) and self._naming.date_parts(other.name))
 
     def _has_last_rows(self, file: LogFile, other: LogFile, twin: FileEntry) -> bool:
         """Whether earlier rows have been removed or edited. A few rows without a time can recur after a rotation."""
