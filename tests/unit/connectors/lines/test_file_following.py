@@ -279,6 +279,22 @@ def test_a_backup_may_be_overwritten_by_the_next(follow: Follow) -> None:
     assert stage.run(70) == lines(0, 6).splitlines() and not stage.incidents
 
 
+@pytest.mark.parametrize("has_own_row", [False, True])
+def test_an_unread_backup_may_be_overwritten_if_another_file_has_all_its_rows(
+    follow: Follow, has_own_row: bool
+) -> None:
+    stage = follow("*.log", fields=(("time", "time"),))
+    path = stage.append("a.log", lines(0, 3000))
+    backup = stage.append("a.log.old", lines(0, 3000) + "only here\n" * has_own_row)
+    stage.step()
+    path.rename(f"{path}.1")
+    stage.append("a.log", lines(3000, 3001))
+    stage.touch(Path(shutil.copy(path, backup)))
+    stage.restart(1)
+    assert stage.run(15) == lines(0, 3001).splitlines()
+    assert ["before all of its rows were read" in text for text in stage.incidents] == [True] * has_own_row
+
+
 def test_rows_that_were_read_from_an_overwritten_backup_are_not_repeated(
     follow: Follow, monkeypatch: pytest.MonkeyPatch
 ) -> None:

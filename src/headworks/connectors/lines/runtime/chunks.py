@@ -81,9 +81,10 @@ def read_chunk(file: LogFile, entry: FileEntry, reader: RowReader, rows_max: int
     with file.opened() as opened:
         data = read_at(opened, start, min(CHUNK_BYTES, file.size - start))
         head = read_at(opened, 0, min(ROW_BYTES_MAX, file.size)) if start else data[:ROW_BYTES_MAX]
+        if not offset and entry.first.offset and mark_at(opened, entry.first.offset) != entry.first:
+            raise Replaced(file.path)
     chunk = Chunk(file, entry, head, start, data)
-    known = entry.read if offset else entry.first
-    if known.offset and chunk.mark(known.offset - start) != known:
+    if offset and chunk.mark(offset - start) != entry.read:
         raise Replaced(file.path)
     try:
         _split(chunk, reader, rows_max, is_settled=is_settled)

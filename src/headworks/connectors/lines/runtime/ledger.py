@@ -152,7 +152,7 @@ class Ledger:
         """Write a checkpoint if the next batch might overflow the note. Call it only when all notes are committed."""
         if len(self._changed) + BATCH_FILES_MAX <= NOTE_ENTRIES_MAX and not self.is_damaged:
             return
-        room = min(ADDITION_ENTRIES_MAX, len(self.entries) // 2 - self._added_entries)
+        room = min(ADDITION_ENTRIES_MAX, len(self.entries) - self._added_entries)
         if self._generation and len(self._changed) <= room and not self.is_damaged:
             self._store_addition()
         else:

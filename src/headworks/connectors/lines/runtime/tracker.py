@@ -248,6 +248,10 @@ class Tracker:
 
     def _has_copy(self, unstarted: FileEntry, listing: Sequence[LogFile]) -> bool:
         """A file of the same name may have been given to another entry, whose inode it has reused."""
+        siblings = (file for file in listing if self._is_of_logger(unstarted, file))
+        is_marked_backup = self._is_backup(unstarted.name) and unstarted.first.offset
+        if is_marked_backup and any(self._holds(file, unstarted) for file in siblings):
+            return True
         is_truncated = any(file.inode == unstarted.inode for file in listing)  # and perhaps renamed since
         return any(
             (is_truncated or _name_digest(file) == unstarted.name_digest) and self._holds(file, unstarted)
@@ -269,16 +273,29 @@ class Tracker:
 
     def _at(self, entry: FileEntry, file: LogFile) -> FileEntry:
         """The entry with the current facts of its file."""
-        if self._versions.get(entry.number) != (file.size, file.modified_ns):
+        has_changed = self._versions.get(entry.number) != (file.size, file.modified_ns)
+        if has_changed:
             entry = entry.with_state(State.UNREAD, is_set=file.size > entry.read.offset)
-            if not entry.read.offset:
-                with suppress(OSError), file.opened() as opened:
-                    first = mark_at(opened, read_at(opened, 0, MARK_BYTES).rfind(b"\n") + 1)
-                    is_same = mark_at(opened, entry.first.offset) == entry.first or not entry.first.offset
-                    entry = entry._replace(first=first) if is_same else entry
+        if not entry.read.offset and (has_changed or entry.name_digest != _name_digest(file)):
+            entry = self._with_known_lines(entry, file)
         name_end = file.name.encode(errors="replace")[-NAME_BYTES:]
         entry = entry._replace(inode=file.inode, birth=file.birth, name_digest=_name_digest(file), name_end=name_end)
         return entry._replace(modified_s=_modified_s(file)).with_state(State.GONE, is_set=False)
+
+    def _with_known_lines(self, unstarted: FileEntry, file: LogFile) -> FileEntry:
+        """Mark the first lines. Of a backup, mark all, which shows later whether another file has them."""
+        with suppress(OSError), file.opened() as opened:
+            if not unstarted.first.offset or mark_at(opened, unstarted.first.offset) == unstarted.first:
+                if self._is_backup(file.name):
+                    end = line_start(opened, file.size)
+                else:
+                    end = read_at(opened, 0, MARK_BYTES).rfind(b"\n") + 1
+                return unstarted._replace(first=mark_at(opened, end))
+        return unstarted
+
+    def _is_backup(self, name: str) -> bool:
+        """Only rows with a time can show that `tank.csv.old` is redundant."""
+        return self._have_time and name.endswith(".old")
 
     # --- consequences
 
@@ -378,7 +395,7 @@ class Tracker:
 
     def _is_redundant_backup(self, entry: FileEntry) -> bool:
         """Whether another file had all its rows. So the next backup may overwrite `tank.csv.old` without a loss."""
-        if not (self._have_time and entry.first.offset and entry.name.endswith(".old")) or State.UNREAD in entry.state:
+        if not (self._is_backup(entry.name) and entry.first.offset) or State.UNREAD in entry.state:
             return False
         others = (other for number in self.files if (other := self._ledger.entries[number]).key == entry.key)
         return any(other.first == entry.first and other.read.offset >= entry.read.offset for other in others)
