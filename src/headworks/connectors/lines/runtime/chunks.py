@@ -1,7 +1,7 @@
 """Reads the next rows of one file, and derives the file's entry after each of them."""
 
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import BinaryIO
 
 from headworks.connectors.lines.runtime.ledger import FileEntry, Mark, Pace, State
@@ -67,9 +67,9 @@ class Chunk:
         entry = self.entry._replace(first=first, read=self.mark(row.end), pace=self.paces.get(row.end, self.entry.pace))
         return entry.with_state(State.TORN, is_set=row.is_cut).with_state(State.REPORTED, is_set=False)
 
-    @property
+    @cached_property
     def following(self) -> FileEntry:
-        """The entry after the whole chunk."""
+        """The entry after the whole chunk, once that has its `paces`."""
         entry = self.after(self.last) if self.last else self.entry
         return entry.with_state(State.UNREAD, is_set=self.has_more or self.is_unfinished or bool(self.problem))
 

@@ -10,6 +10,7 @@ import time
 from collections import ChainMap, defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from copy import copy
 from enum import Enum, auto
 from itertools import count, islice
 from math import inf
@@ -135,7 +136,7 @@ class FileFollower(LiveSource):
         self._uses_names = not ("key" in address.options or "key" in dict(route.spec.fields) or self._naming.is_stated)
         self._twins = Twins(self._naming, self._report_doubt, have_time=self.has_device_time)
         self.clock_changes = ClockChanges(dict(route.spec.fields), self._report_doubt)
-        self._evidence = Evidence(self._naming, RowReader(address, route.spec.payload_format), self.clock_changes)
+        self._evidence = Evidence(self._naming, copy(self.reader), self.clock_changes)  # with its own `unmatched`
         self._outage = ""
         self._begin(Ledger(self.checkpoints))
 
@@ -263,13 +264,13 @@ class FileFollower(LiveSource):
             return False
         finally:
             self._list_at = began_s + max(LIST_S, (time.monotonic() - began_s) / LISTING_SHARE_MAX)
-        self._outage, self._expected_at = "", self._list_at
+        self._keys.update(self._tracker.files)
+        self._outage, self._expected_at = "", max(self._list_at, time.monotonic())
         if self._next_connection and not self._tracker.is_undecided:
             self.connection, self._next_connection = self._next_connection, None
         for facts in (self._backlogs, self._examined, self._problems):
             for number in facts.keys() - self._tracker.files.keys():
                 del facts[number]
-        self._keys.update(self._tracker.files)
         known, self._known = self._known, set(self._tracker.files)
         self._plan(began_s)
         if self.has_device_time:
