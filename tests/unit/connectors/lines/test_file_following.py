@@ -438,6 +438,16 @@ def test_a_waiting_file_may_be_copied_and_truncated(follow: Follow, later_name: 
     assert [row["a"] for row in stage.run()] == [1, 3, 5] and not stage.incidents
 
 
+def test_a_waiting_file_may_be_saved_anew_and_rotated(follow: Follow) -> None:
+    stage = follow("a.csv")
+    path = stage.append("a.csv", "1,2\n3,4\n")
+    stage.run()
+    stage.append("a.csv.1", path.read_bytes())
+    path.unlink()
+    set_option(stage, "columns=a,b")
+    assert [row["a"] for row in stage.run()] == [1, 3] and not stage.incidents
+
+
 def test_a_file_that_is_rewritten_after_the_listing_is_not_read_from_the_old_offset(follow: Follow) -> None:
     stage = follow("a.log")
     path = stage.append("a.log", "1\n")

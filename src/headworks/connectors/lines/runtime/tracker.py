@@ -253,12 +253,14 @@ class Tracker:
         if is_marked_backup and any(self._holds(file, unstarted) for file in siblings):
             return True
         is_truncated = any(file.inode == unstarted.inode for file in listing)  # and perhaps renamed since
-        return any(
-            (is_truncated or _name_digest(file) == unstarted.name_digest) and self._holds(file, unstarted)
-            for file in listing
-            if file.inode != unstarted.inode and _modified_s(file) >= unstarted.modified_s
-            if unstarted.key == NO_KEY or self._is_of_logger(unstarted, file)
-        )
+        for file in listing:
+            is_generation = unstarted.first.offset and name_digest(original_name(file.name)) == unstarted.name_digest
+            is_related = is_truncated or is_generation or _name_digest(file) == unstarted.name_digest
+            is_later = file.inode != unstarted.inode and _modified_s(file) >= unstarted.modified_s
+            is_own = is_related and is_later and (unstarted.key == NO_KEY or self._is_of_logger(unstarted, file))
+            if is_own and self._holds(file, unstarted):
+                return True
+        return False
 
     def _torn_inodes(self, located: dict[int, LogFile]) -> set[bytes]:
         """A truncation in the middle of a line leaves the rest of that line at the start of the original."""
