@@ -40,5 +40,9 @@ def test_a_logger_that_is_killed_with_the_platform_yields_each_row_once() -> Non
         count = int(subprocess.run(command, capture_output=True, check=True, timeout=TIMEOUT_S).stdout)
         here.hw("up", str(here.folder), "-d").good()
         wait_for(lambda: len(rows()) >= count)
-        assert rows() == [{"n": number, "level": number + 0.5, "note": "two\nlines"} for number in range(count)]
+        stored = rows()
+        firsts = [row["n"] for row in stored[:: csv_logger.ROWS_PER_FILE]]
+        by_age = [path.name for path in sorted(logs.iterdir(), key=lambda path: path.stat().st_mtime_ns)]
+        expected = [{"n": number, "level": number + 0.5, "note": "two\nlines"} for number in range(count)]
+        assert stored == expected, f"the files were read as {firsts}, and were modified as {by_age}"
         assert "tank.csv" not in here.hw("status").out

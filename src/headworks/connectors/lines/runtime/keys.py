@@ -132,13 +132,15 @@ class Keys:
             if key := self._naming.possible_keys(file.name).get(namesake.key, old_key if is_old else ""):
                 self._assign(number, key, is_old=is_old)
                 return
-        if (key := self._evidence.proved_key(file, rows)) is None:
+        if (proved := self._evidence.proved_key(file, rows)) is None:
             return
-        has_date = key != self._naming.key_without(file.name)
-        if key_digest(old_key) in self._old_keys and (key == old_key or has_date or not self._evidence.has_times(file)):
+        has_date = proved != self._naming.key_without(file.name)
+        if key_digest(old_key) in self._old_keys and (
+            proved == old_key or has_date or not self._evidence.has_times(file)
+        ):
             self._assign(number, old_key, is_old=True)
         else:
-            self._assign(number, key)
+            self._assign(number, proved)
 
     @property
     def with_digits_like_dates(self) -> list[str]:
