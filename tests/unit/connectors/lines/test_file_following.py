@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from headworks.connectors.lines.runtime import follower, ledger, listing, tracker
 from headworks.connectors.lines.runtime.chunks import CHUNK_BYTES
+from headworks.errors import Unavailable
 from headworks.native.birth_times import birth_ns
 from headworks.records.event_order import HISTORICAL, queued_ms
 from support.followed_files import Following
@@ -836,3 +837,16 @@ def test_a_position_is_exact_with_later_checkpoints_and_repeats_few_rows_with_ea
         is_reported = any("rows may be missing or repeated" in text for text in stage.incidents)
         assert set(rows) == set(expected) and len(rows) <= len(expected) + 100 * is_reported
         assert not (is_reported and offset > 0)
+
+
+def test_a_failed_checkpoint_skips_no_file(follow: Follow) -> None:
+    def fail(key: str, value: str) -> None:
+        raise Unavailable("the system process is restarting")
+
+    stage = follow("*.log?key=a")
+    for number in range(30):
+        stage.append(f"{number}.log", f"line {number}\n")
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(Unavailable):
+        patch.setattr(stage, "store", fail)
+        stage.step()
+    assert stage.run() == lines(0, 30).splitlines()

@@ -225,7 +225,7 @@ class FileFollower(LiveSource):
         self._update_warning()
         if self._ledger.note({chunk.entry.number: chunk.following for chunk in self._chunks}) == position.note:
             return None
-        self._ledger.make_room()
+        self._make_room()
         self._ledger.at_ms = now_ms = time.time_ns() // 1_000_000
         records = [record for chunk in self._chunks for record in self._records(chunk, now_ms)]
         self._pending = [record._replace(offset=offset) for offset, record in enumerate(records, position.offset)]
@@ -235,6 +235,16 @@ class FileFollower(LiveSource):
         note = self._ledger.note({chunk.entry.number: chunk.following for chunk in self._chunks})
         positions = _RowPositions(self._ledger, self._chunks, position.offset)
         return Batch(0, self._pending, positions, Position(position.offset + len(records), note))
+
+    def _make_room(self) -> None:
+        """If that fails, the chunks are dropped, so their files must be due again before any later one is read."""
+        try:
+            self._ledger.make_room()
+        except Unavailable:
+            for chunk in self._chunks:
+                self._examined.pop(chunk.entry.number, None)
+            self._list_at = -inf
+            raise
 
     # --- listing
 
