@@ -121,6 +121,12 @@ _UNITS: dict[str, Callable[[UnitSpec], object]] = {
     "a time over 30 days old is kept. To use the arrival time instead, add `age=30d`.": (
         lambda unit: unit.stage and ("time" in dict(unit.stage.fields) or unit.stage.payload_format == "influx")
     ),
+    "a request is refused if `fields` cannot convert one of its values. List markers in `null=`.": (
+        lambda unit: _is_webhook(unit) and unit.stage and unit.stage.fields
+    ),
+    "digits in a new file's name are a date only if its rows agree. To state the key, put `{key}` in the pattern.": (
+        lambda unit: unit.stage and re.match(r"file:[^?]*\*(?!.*[?&](key|every)=)", unit.stage.source)
+    ),
     "timestamps are corrected if the server's clock is over 5 seconds off.": (
         lambda unit: unit.stage and unit.stage.source.startswith("opc.tcp:") and "sample=" not in unit.stage.source
     ),

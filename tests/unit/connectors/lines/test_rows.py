@@ -12,7 +12,6 @@ import pytest
 from headworks.connector_api.registry import SOURCES, parse_address
 from headworks.connectors.lines.patterns import LinePattern
 from headworks.connectors.lines.runtime.instrument import LineBuffer
-from headworks.connectors.lines.runtime.listing import FilePattern
 from headworks.connectors.lines.runtime.rows import ROW_BYTES_MAX, RowReader
 from headworks.model.signals.validity import INVALID_HEADER
 from headworks.model.stage.specs import StageSpec
@@ -157,21 +156,6 @@ def test_a_gap_over_the_clock_change_is_resolved_by_the_time_of_writing_or_repor
         stage.run(1)
     assert (stored_times(stage) == times) == is_live
     assert ["an hour off" in text for text in stage.incidents] == [True] * (not is_live)
-
-
-@pytest.mark.parametrize(
-    ("name", "key"),
-    [
-        ("pump1-2027-01-05.csv", "pump1"),
-        ("pump1.csv.3", "pump1"),
-        ("pump1.log-20270105", "pump1"),
-        ("20270105_120000_SN123456.csv", "SN123456"),
-        ("05.01.2027.csv", "logs"),
-        ("hall/2027-01/sensor.2.csv", "hall/sensor.2"),
-    ],
-)
-def test_the_key_is_the_same_for_all_files_of_a_logger(name: str, key: str) -> None:
-    assert FilePattern("logs/*").key_of(name) == key
 
 
 @pytest.mark.parametrize(

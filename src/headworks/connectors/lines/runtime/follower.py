@@ -128,7 +128,7 @@ class FileFollower(LiveSource):
         super().__init__(route)
         self.address = address = route.source
         self.pattern = FilePattern(address.place)
-        self.reader = RowReader(address, route.spec.payload_format)
+        self.reader = RowReader(address, route.spec.payload_format, dict(route.spec.fields))
         self.checkpoints = HomeCheckpoints(route.target.name)
         self._report, self._skips_contents = route.report, route.spec.start == "newest"
         self._settle_s = duration(address.options["settle"]) if "settle" in address.options else inf
