@@ -23,6 +23,7 @@ from support.sizes import seeds, size
 DURATION_S, CELL_S = 1200, 60
 OVERDUE_S = 23  # for a reading every 10 seconds
 EVIDENCE_S = 70  # that a crash can lose
+INSTANT_S = 0.0015
 BATCH = 56
 SEEDS = seeds(size("PLANT_SEEDS", 560, gate=56))
 AREA = MeasureSpec("area", "integral", "value", 0.0, time_unit_s=1.0, follows_signal=True)
@@ -63,9 +64,10 @@ def joined(pieces):
 
 
 def pieces_of(changes, end_s):
-    """`changes` has times in the plant, each with the value from then on."""
+    """`changes` has times in the plant, each with the value from then on. A mere instant lasts for a millisecond."""
     pairs = pairwise([*changes, (end_s, None)])
-    return [Piece(at, until, value) for (at, value), (until, _) in pairs if value is not None and at < until]
+    lasting = (Piece(at, until, value) for (at, value), (until, _) in pairs if until - at > INSTANT_S)
+    return [piece for piece in lasting if piece.value is not None]
 
 
 class Outlets:
