@@ -35,6 +35,7 @@ from support.broker_talk import create
 from support.routes import route
 
 START_MS = (int(time.time()) // 86_400 - 20) * DAY_MS
+NOT_FIELDS = ("key", "time", "origin", "types", "marks")
 
 
 def at(day):
@@ -71,13 +72,14 @@ class ArchivedTopic:
         self.on_progress = lambda _: self.stage.tick()
 
     def send(self, *rows):
-        """The stage buffers the rows. `origin` is the node of a row, and `types` declares those of its fields."""
+        """The stage buffers the rows. `origin`, `types` and `marks` become headers."""
         records = []
         for item in rows:
-            fields = {name: value for name, value in item.items() if name not in ("key", "time", "origin", "types")}
+            fields = {name: value for name, value in item.items() if name not in NOT_FIELDS}
             key, value = item["key"] and item["key"].encode(), json.dumps(fields).encode()
             headers = ((NODE_HEADER, item["origin"].encode()),) if "origin" in item else ()
             headers += ((TYPES_HEADER, json.dumps(item["types"]).encode()),) if "types" in item else ()
+            headers += tuple((name, text.encode()) for name, text in item.get("marks", {}).items())
             records.append(Record(key, value, headers, item["time"]))
         self.cluster.producer().append(self.topic, records, 0)
         self.count += len(rows)

@@ -3,6 +3,7 @@
 import json
 from datetime import UTC
 
+import pyarrow.parquet as pq
 import pytest
 
 from headworks.connectors.parquet.runtime import maintenance
@@ -10,6 +11,7 @@ from headworks.errors import Refused, Unavailable
 from headworks.historian.reports.running import finished
 from headworks.history.changes.edits import Deduplicate, Delete, Retype, RowSelection, Update
 from headworks.history.changes.load import Load
+from headworks.history.changes.ratings import STILL_BAD
 from headworks.history.changes.recomputed import RecomputedFiles
 from headworks.history.changes.recomputed_states import without_contradicted
 from headworks.history.files import last_states
@@ -511,3 +513,47 @@ def test_an_undo_keeps_the_column_and_type_that_only_a_last_state_needs(history,
     assert schemas[0].field("speed").type == "double"
     (states,) = last_states.stored_states(history.storage, expired_before_ms(history.storage)).tables
     assert states["speed"].to_pylist() == [1.4]
+
+
+def spoilt_day(history, headers, **fields):
+    """Two readings of 10, and a doubtful one between them."""
+    doubtful = reading(8, marks=headers, **fields)
+    history.archive(reading(0, v=10.0, quality="good"), doubtful, reading(16, v=10.0, quality="good"))
+    return RowSelection(range(doubtful["time"], doubtful["time"] + 1))
+
+
+def test_a_bad_reading_counts_once_its_quality_is_corrected_too(history):
+    selection = spoilt_day(history, {"hw-quality": "bad", "file": "a.csv"}, v=999.0, quality="bad")
+    assert history.change(Update(selection, {"v": "40"})).warnings == [STILL_BAD]
+    assert cells(history, measure("mean"))[0][:2] == (10, 0.6666)
+    assert not history.change(Update(selection, {"quality": "'good'"})).warnings
+    assert cells(history, measure("mean")) == [(20, 1, "")]
+    assert stored_headers(history) == ['{"file":"a.csv"}']
+
+
+def test_an_import_repairs_a_bad_reading(history):
+    spoilt_day(history, {"hw-quality": "bad"}, v=999.0, quality="bad")
+    history.load(reading(8, v=40.0, quality="good"), replace=True)
+    assert cells(history, measure("mean")) == [(20, 1, "")]
+
+
+@pytest.mark.parametrize(
+    ("headers", "assignments", "remaining"),
+    [
+        ({"hw-invalid": '["V","w"]'}, {"v": "1"}, ['{"hw-invalid":"[\\"w\\"]"}']),
+        ({"hw-invalid": '["v"]'}, {"v": "1"}, []),
+        ({"hw-invalid": '["v"]'}, {"v": "v * 2"}, ['{"hw-invalid":"[\\"v\\"]"}']),
+        ({"hw-clock": "-120"}, {"time": "time + interval 2 minute"}, []),
+        ({"hw-clock": "-120"}, {"v": "1"}, ['{"hw-clock":"-120"}']),
+        ({"hw-quality": "uncertain"}, {"quality": "lower(quality)"}, ['{"hw-quality":"uncertain"}']),
+        ({"hw-quality": "uncertain"}, {"quality": "'good'"}, []),
+    ],
+)
+def test_a_correction_ends_only_the_doubt_that_it_settles(history, headers, assignments, remaining):
+    history.change(Update(spoilt_day(history, headers, quality="good"), assignments))
+    assert stored_headers(history) == remaining
+
+
+def stored_headers(history):
+    tables = (pq.read_table(path) for path in history.path.glob("*.parquet"))
+    return [row["headers"] for table in tables for row in table.to_pylist() if row.get("headers")]

@@ -14,9 +14,10 @@ from headworks.errors import Refused
 from headworks.foundation.sizes import pluralize
 from headworks.history.changes.columns import reading_fields
 from headworks.history.changes.moves import MoveFinder
+from headworks.history.changes.ratings import rerated, warning_if_bad
 from headworks.history.changes.reconciling import RANK, Reconciler, describe_cell
 from headworks.history.changes.workspace import SQL_TIME, Workspace
-from headworks.history.database import ROW, expression, identifier
+from headworks.history.database import ROW, expression, identifier, names_in
 from headworks.history.files.copies import IS_NEVER_COPY_SQL
 from headworks.history.files.journal import Action
 from headworks.history.files.loaded_timings import (
@@ -32,6 +33,7 @@ from headworks.history.files.row_groups import ANY_KEY
 from headworks.model.cluster.origin import NODE_SQL
 from headworks.model.records.field_types import DECIMAL, JSON
 from headworks.model.signals.device_values import example
+from headworks.model.signals.validity import NON_SIGNALS, QUALITY
 
 _NAMES = pa.schema([("old_key", pa.string()), ("new_key", pa.string())])
 
@@ -135,6 +137,7 @@ class Update(_SelectingEdit):
         database = workspace.database
         assigned = {workspace.columns.find(name).name: text for name, text in self._assignments.items()}
         moves = "key" in assigned or "time" in assigned
+        sets_values = not NON_SIGNALS.issuperset(map(str.lower, assigned))
         reconciler = Reconciler(workspace, replace=self._replace)
         moved, staying = list[_Move](), set[str]()  # the keys that also have unchanged rows
         finder = MoveFinder(workspace, min(self._selection.period.stop, self._ordered_ms))
@@ -147,7 +150,8 @@ class Update(_SelectingEdit):
                 moved += _moves(workspace)
                 staying |= _unchanged_keys(workspace)
             else:
-                workspace.add(database.tables(f"select * exclude ({ROW}, {RANK}) from updated"))
+                updated = database.tables(f"select * exclude ({ROW}, {RANK}) from updated")
+                workspace.add(warning_if_bad(updated, workspace.warnings) if sets_values else updated)
         if workspace.states.select(self._selection.period):
             self._fill_updated(workspace, assigned)
             if moves:
@@ -188,7 +192,10 @@ class Update(_SelectingEdit):
     def _fill_updated(self, workspace: Workspace, assigned: Mapping[str, str]) -> None:
         """The table `updated` gets the new versions of the rows of `stored` that change."""
         database = workspace.database
-        values = {identifier(name): self._value(workspace, name, text) for name, text in assigned.items()}
+        by_name = {name: self._value(workspace, name, text) for name, text in assigned.items()}
+        if "headers" in workspace.columns.before.names and "headers" not in assigned:
+            by_name["headers"] = _new_headers(by_name)
+        values = {identifier(name): value for name, value in by_name.items()}
         replaced = ", ".join(f"{value} as {column}" for column, value in values.items())
         differs = " or ".join(f"new.{column} is distinct from stored.{column}" for column in values)
         database.execute(
@@ -240,6 +247,18 @@ class _Move(NamedTuple):
     @property
     def is_shift(self) -> bool:
         return (self.new_first_ms, self.new_last_ms) != (self.old_first_ms, self.old_last_ms)
+
+
+def _new_headers(values: Mapping[str, str]) -> str:
+    """Those of a row whose columns get these values. A constant `quality` is a verdict even if the row has it."""
+    changes = {name.lower(): f"({value}) is distinct from {identifier(name)}" for name, value in values.items()}
+    is_verdict = any(name.lower() == QUALITY and not names_in(value)[0] for name, value in values.items())
+    return rerated(
+        "headers",
+        has_new_quality="true" if is_verdict else changes.get(QUALITY, "false"),
+        has_new_time=changes.get("time", "false"),
+        is_filled={name: f"{identifier(name)} is null and ({value}) is not null" for name, value in values.items()},
+    )
 
 
 def _unchanged_keys(workspace: Workspace) -> set[str]:

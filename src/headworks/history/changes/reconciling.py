@@ -16,13 +16,14 @@ import pyarrow.compute as pc
 
 from headworks.errors import Refused
 from headworks.history.changes.columns import reading_fields
+from headworks.history.changes.ratings import invalid_in, rerated, warning_if_bad, with_invalid
 from headworks.history.changes.workspace import Workspace
 from headworks.history.database import ROW, identifier
 from headworks.history.files.day_files import by_key_and_time
 from headworks.history.files.file_names import DAY_MS, day_of
 from headworks.history.files.row_groups import ANY_KEY
 from headworks.model.signals.device_values import example
-from headworks.model.signals.validity import INVALID_HEADER
+from headworks.model.signals.validity import INVALID_HEADER, QUALITY
 
 RANK_COLUMN = "headworks.rank"  # optional; numbers the records that already shared a key and time, which stay separate
 RANK = identifier(RANK_COLUMN)
@@ -146,7 +147,7 @@ class Reconciler:
 
     def _are_marks_stored(self, fields: list[str]) -> str:
         """An aggregate: whether the stored rows already have the invalid readings of a new one."""
-        are_listed = f"bool_or(list_has_all({_invalid_in('stored.headers')}, {_invalid_in('new.headers')}))"
+        are_listed = f"bool_or(list_has_all({invalid_in('stored.headers')}, {invalid_in('new.headers')}))"
         erased = (f"({_is_marked(name)} and stored.{identifier(name)} is not null)" for name in fields if self._replace)
         return f"({are_listed} and not bool_or({' or '.join(erased) or 'false'}))"
 
@@ -173,7 +174,7 @@ class Reconciler:
                 raise Contradiction(message, hint=hint, key=found[0], time_ms=found[4])
         united = {name: f"min({identifier(name)})" for name in columns}
         if "headers" in united:
-            united["headers"] = _with_invalid("min(headers)", f"flatten(list({_invalid_in('headers')}))")
+            united["headers"] = with_invalid("min(headers)", f"flatten(list({invalid_in('headers')}))")
         values = "".join(f", {value} as {identifier(name)}" for name, value in united.items())
         database.execute(f"create or replace table received as select key, time{values}, {RANK} {groups}")
 
@@ -189,15 +190,15 @@ class Reconciler:
             changes = f"({_is_news(name)} or {_is_marked(name)})" if has_marks and self._replace else _is_news(name)
             values.append(f"case when {changes} then {new_value} else stored.{column} end as {column}")
             tests.append(f"(({_is_news(name)} and {ROW} = {_FIRST}) or ({changes} and stored.{column} is not null))")
+        if "headers" in self._workspace.columns.after.names:
+            headers = _new_headers(fields, has_marks=has_marks)
+            values.append(f"case when {ROW} = {_FIRST} then {headers} else stored.headers end as headers")
         if has_marks:
-            marked = _with_invalid("stored.headers", f"{_invalid_in('stored.headers')} || {_invalid_in('new.headers')}")
-            values.append(f"case when {ROW} = {_FIRST} then {marked} else stored.headers end as headers")
             tests.append(f"({_is_news('headers')} and {ROW} = {_FIRST})")
         changed = f"{pairs} where coalesce({RANK}, 1) = 1 and ({' or '.join(tests)}) order by {ROW}"
         self._workspace.remove(f"select stored.* {changed}")
-        self._workspace.add(
-            self._database.tables(f"select stored.* exclude ({ROW}) replace ({', '.join(values)}) {changed}")
-        )
+        updated = self._database.tables(f"select stored.* exclude ({ROW}) replace ({', '.join(values)}) {changed}")
+        self._workspace.add(warning_if_bad(updated, self._workspace.warnings))
 
     def _refuse_conflict(self, name: str, pairs: str) -> None:
         column = identifier(name)
@@ -221,21 +222,17 @@ def _is_news(name: str) -> str:
     return f"(new.{identifier(name)} is not null and {_match(name)} is not true)"
 
 
-def _invalid_in(headers: str) -> str:
-    """The list of the fields that a `headers` column marks as invalid."""
-    listed = f"try(json_extract_string({headers}, '$.\"{INVALID_HEADER}\"')::json::varchar[])"
-    return f"coalesce(case when contains({headers}, '{INVALID_HEADER}') then {listed} end, [])"
-
-
-def _with_invalid(headers: str, fields: str) -> str:
-    header = f"json_object('{INVALID_HEADER}', to_json(list_sort(list_distinct({fields})))::varchar)"
-    merged = f"json_merge_patch(coalesce({headers}, '{{}}'), {header})::varchar"
-    return f"case when len({fields}) > 0 then {merged} else {headers} end"
+def _new_headers(fields: list[str], *, has_marks: bool) -> str:
+    """Those of a stored row that takes values from a new one."""
+    has_new_quality = next((_is_news(name) for name in fields if name.lower() == QUALITY), "false")
+    is_filled = {name: _is_news(name) for name in fields}
+    headers = rerated("stored.headers", has_new_quality=has_new_quality, has_new_time="false", is_filled=is_filled)
+    return with_invalid(headers, f"{invalid_in(headers)} || {invalid_in('new.headers')}") if has_marks else headers
 
 
 def _is_marked(name: str) -> str:
     """Whether a new row has an invalid reading of this field."""
-    marks, literal = f"[lower(field) for field in {_invalid_in('new.headers')}]", name.lower().replace("'", "''")
+    marks, literal = f"[lower(field) for field in {invalid_in('new.headers')}]", name.lower().replace("'", "''")
     return f"(new.{identifier(name)} is null and list_contains({marks}, '{literal}'))"
 
 
