@@ -31,6 +31,7 @@ def server():
 def line(broker, monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(steps, "SETTLE_S", -1.0)
+    monkeypatch.setattr("headworks.connectors.parquet.runtime.range_target.FLUSH_S", 0)
     with connect(broker.address) as client, stages_by_hand(broker.address, monkeypatch) as process:
         yield Pipeline(client, process)
 

@@ -22,7 +22,7 @@ stages:
     fields: {time: at, watts: %s}
     raw: payloads
     to: readings
-  store: {from: readings, to: ["sqlite:plant.db?table=readings", "parquet:archive/?every=1s"]}
+  store: {from: readings, to: ["sqlite:plant.db?table=readings", "parquet:archive/"]}
 """
 
 
@@ -37,9 +37,13 @@ def test_wrong_fields_are_corrected_from_the_raw_payloads() -> None:
     with site() as here:
         here.up(PLATFORM % (port, "volts int"))
         wait_for(lambda: urlopen(f"http://127.0.0.1:{port}/in", json.dumps(payloads).encode(), TIMEOUT_S).read())
-        wait_for(lambda: list(here.folder.glob("archive/*.parquet")) and execute() == [1], "the wrong row")
+        wait_for(
+            lambda: execute("select count(*) from sqlite_master where name = 'readings'") == [1] and execute() == [1],
+            "the wrong row",
+        )
         bootstrap = Client(here.home).platform()["bootstrap"]
         assert values(bootstrap, "payloads") == payloads
+        here.hw("stage", "recompute", "store", "--from", "2h").good()  # it need not wait for the hourly file
         archived = here.hw("stage", "recompute", "store", "--from", "earliest", "--archive", "--json").good().json
         assert [target["rows_after"] for target in archived["targets"]] == [1, 1]
 

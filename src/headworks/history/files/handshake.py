@@ -5,6 +5,7 @@ A command creates `.PREFIX.flush` to have the stage write its buffer. While it c
 """
 
 import os
+import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -14,6 +15,8 @@ from headworks.foundation.file_locks import locked
 from headworks.history.files.journal import read_journal
 from headworks.history.files.rewrite import Rewrite
 from headworks.history.files.storage import DirectoryStorage
+
+POLL_S = 0.05
 
 
 class Handshake:
@@ -34,6 +37,14 @@ class Handshake:
     def request_flush(self) -> None:
         """The stage responds within about a second."""
         self._flush.touch()
+
+    def await_flush(self, timeout_s: float) -> None:
+        """Return once the stage has written its buffered records, or has not responded in time."""
+        deadline = time.monotonic() + timeout_s
+        for _ in range(2):  # the stage takes the second request after it has served the first
+            self.request_flush()
+            while self._flush.exists() and time.monotonic() < deadline:
+                time.sleep(POLL_S)
 
     def pausing(self) -> AbstractContextManager[object]:
         """Wait for the file that the stage is writing, and postpone further ones."""

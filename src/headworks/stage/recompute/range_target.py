@@ -17,6 +17,9 @@ class RangeTarget(Protocol):
     def open(self) -> str:
         """Return why no range can be replaced, if so. Raises Refused if the rows may belong to other writers."""
 
+    def flush(self) -> None:
+        """Have the live stage write the rows that it holds back, if it does so for long."""
+
     def oldest_ms(self) -> int:
         """The time of the oldest row, or `NEVER_MS`."""
 

@@ -115,6 +115,8 @@ class StageSteps:
                 if reason := target.open():
                     report.uncorrected.append(Uncorrected(job.name, route.target.shown, reason))
                     continue
+                if any(delivery.pending(self._snapshot())):
+                    target.flush()
                 report.oldest_row_ms = min(report.oldest_row_ms, target.oldest_ms())
                 self._targets.append((delivery, target))
             if report.grid is not None:
@@ -134,6 +136,7 @@ class StageSteps:
 
     def _settle(self, request: StepRequest) -> Report:
         source, began_at = self._snapshot(), time.monotonic()
+        targets = dict(self._targets)
         for delivery in self._deliveries:
             while self._affects(delivery.route, delivery.pending(source), request.range):
                 name, target = self._job.name, delivery.route.target.shown
@@ -146,6 +149,8 @@ class StageSteps:
                     hint = f"choose an earlier --until, or wait for its backlog, window or file; see `hw why {name}`"
                     raise Refused(f"cannot recompute: {name} has not finished this range for {target}", hint=hint)
                 self._progress(f"waiting for the live stage to finish the range for {target}")
+                if delivery in targets:
+                    targets[delivery].flush()
                 time.sleep(POLL_S)
         return Report()
 

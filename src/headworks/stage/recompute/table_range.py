@@ -56,6 +56,9 @@ class TableRange:
                 )
         return ""
 
+    def flush(self) -> None:
+        """A stage writes to a table at once."""
+
     def oldest_ms(self) -> int:
         with closing(self._database):
             self._begin()

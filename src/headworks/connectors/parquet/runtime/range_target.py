@@ -9,12 +9,15 @@ from headworks.connectors.parquet.runtime.slots import ParquetSlots
 from headworks.errors import Refused
 from headworks.history.changes.recomputed import RecomputedFiles
 from headworks.history.files.column_sums import column_sums
+from headworks.history.files.handshake import Handshake
 from headworks.history.files.original_files import file_prefix
 from headworks.history.files.storage import DirectoryStorage
 from headworks.stage.recompute.messages import Replacement, StepRequest
 from headworks.stage.recompute.ranges import NEVER_MS, TimeCounts, TimeRange
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record
+
+FLUSH_S = 5.0
 
 
 class ArchiveRange:
@@ -34,6 +37,9 @@ class ArchiveRange:
             message = f"cannot replace rows of {self._route.target.shown}: another node has also written to it"
             raise Refused(message, hint="exclude it with --target")
         return ""
+
+    def flush(self) -> None:
+        Handshake(self._storage).await_flush(FLUSH_S)
 
     def oldest_ms(self) -> int:
         return self._files.oldest_ms(default=NEVER_MS)
