@@ -48,7 +48,7 @@ from headworks.unit.channel import EXIT_FLUSH_S
 STAGES_MAX, RULES_MAX = 40, 200
 OPEN_FILES_MAX = 512  # with more, it accepts no further stage: drivers that use select(2) fail above 1,023
 PASSED_FILES_MAX = 253  # the limit of Linux for one message
-HANG_S = 30  # without a turn of the main loop
+HANG_S, TURN_S = 30, 5  # the main loop may be delayed for so long, and turns at least so often
 THREADS_S = 0.5  # for the remaining threads of a stage that has returned
 RETIRE_S = 1.0  # for the other stages when one is stuck; with `END_S` less than the usual `stop.grace`
 # pyarrow loads these optional modules if it can, which takes 12 MB. No connector uses them.
@@ -156,14 +156,14 @@ class Worker:
     def run(self) -> NoReturn:
         """Until the last stage has ended."""
         while True:
-            signal.alarm(HANG_S)
+            signal.alarm(HANG_S + TURN_S)
             self._changed.clear()
             for stage in [stage for stage in self._stages if stage.is_finished]:
                 self._remove(stage)
             self._accept()
             if not self._stages:
                 os._exit(0)
-            if self._terminated.fileno() in self._wait([self._listener, self._terminated], HANG_S / 2):
+            if self._terminated.fileno() in self._wait([self._listener, self._terminated], TURN_S):
                 self._retire(END_S, "it received a stop signal")
 
     def _wait(self, files: list[socket.socket | PollableEvent], timeout_s: float) -> set[int]:
