@@ -107,6 +107,7 @@ def test_reports_and_resampled_signals_take_parameters(connection: Connection) -
     table = "resample('readings', [%s], every := '1h', method := 'max')"
     sql = f'select "tank-1.level" from {table} where time >= %s and time < %s'
     assert column(connection, sql, "tank-1.level", start, start + timedelta(hours=1)) == [59.25]
+    assert column(connection, sql.replace("[%s]", "%s"), ["tank-1.level"], start, start + timedelta(hours=1)) == [59.25]
     assert 119.25 in column(connection, "select highest from reports.levels where time::date = %s", start.date())
 
 

@@ -148,8 +148,18 @@ def _table_function(database: duckdb.DuckDBPyConnection, node: Any) -> None:
     elif name not in _TABLE_FUNCTIONS:
         hint = f"the table functions are {', '.join(sorted(_TABLE_FUNCTIONS))}"
         raise Denied(f"cannot call {name[:80]} through the SQL endpoint", hint=hint)
+    if name == "resample":
+        _signal_array(database, function)
     if name in ("string_to_array", "generate_series", "unnest") and node["alias"] and not node["column_name_alias"]:
         node["column_name_alias"] = [node["alias"]]
+
+
+def _signal_array(database: duckdb.DuckDBPyConnection, call: Any) -> None:
+    """An array parameter without a type arrives as a string."""
+    for position, argument in enumerate(call["arguments"]):
+        is_signals = argument["name"].lower() == "signals" if argument["name"] else position == 1
+        if is_signals and (string_of(argument["expression"]) or "").startswith("{"):
+            _array_literal(database, argument["expression"])
 
 
 def _table(reference: Any, settings: dict[str, str], catalog: SystemCatalog) -> str:

@@ -3,6 +3,9 @@
 DuckDB casts `'20.5'` to the type of the other operand, so `celsius > '20.5'` would mean `celsius > 21` if the column
 has only integers. That type is inferred, so the user cannot foresee it. Here, such a string becomes an exact number if
 the other operand is an integer or a decimal. Beside text it stays text.
+
+A string may also reach a test of equality through a subquery or a function. Its type is then text, which DuckDB casts
+likewise. So a statement with such a string compares its integers and decimals as wide decimals.
 """
 
 import re
@@ -27,6 +30,13 @@ _BESIDE = (
     "cast_to_type($1, struct_extract({exact: $2, other: $3}, "
     "if(regexp_full_match(typeof($3), '[A-Z]*INT(EGER)?|DECIMAL.*[)]|\"?NULL\"?'), 'exact', 'other')))"
 )
+_WIDENED = (
+    "cast_to_type($1, struct_extract({exact: null::decimal(38, 18), other: $2}, "
+    "if(regexp_full_match(typeof($2), '[A-Z]*INT(EGER)?|DECIMAL.*[)]'), 'exact', 'other')))"
+)
+_EQUALITIES = frozenset(
+    f"COMPARE_{name}" for name in ("EQUAL", "NOTEQUAL", "DISTINCT_FROM", "NOT_DISTINCT_FROM", "IN", "NOT_IN")
+)
 _TAKES_ONLY_NUMBERS = """
     select bool_or(kind like '%INT%') and not bool_or(regexp_full_match(kind, 'VARCHAR|JSON|ANY|[A-Z]'))
     from (select coalesce(parameter_types[?], varargs) as kind from duckdb_functions() where function_name = ?)"""
@@ -37,6 +47,8 @@ def keep_numbers_exact(database: duckdb.DuckDBPyConnection, tree: Any) -> None:
     parts = [*nodes(tree)]  # parents first, so that an operand is copied before it grows
     if not any(map(_quoted_number, parts)):
         return
+    typed = {id(node["child"]) for node in parts if node.get("class") == "CAST" and not _quoted_number(node)}
+    compared = [operand for node in parts for operand in _equated_operands(node)]
     for node in parts:
         if node.get("class") == "CAST":
             _cast(database, node)
@@ -48,6 +60,17 @@ def keep_numbers_exact(database: duckdb.DuckDBPyConnection, tree: Any) -> None:
                 _match_operands(database, operands)
         elif node.get("class") == "FUNCTION":
             _function(database, node)
+    if any(_may_be_rounded(node) and id(node) not in typed for node in parts):
+        for operand in reversed(compared):
+            replace(database, operand, _WIDENED, dict(operand), deepcopy(operand))
+
+
+def _equated_operands(node: Any) -> Sequence[Any]:
+    """The operands of a test of equality, of which one may turn out to be a number and another one text."""
+    if node.get("type") not in _EQUALITIES:
+        return []
+    operands = [*filter(_has_type, node.get("children") or (node["left"], node["right"]))]
+    return operands if len(operands) > 1 else []
 
 
 def number(database: duckdb.DuckDBPyConnection, text: str) -> Any:
