@@ -23,7 +23,10 @@ LINE_CHARACTERS_MAX = 500_000
 REPAIRED_CELLS_MAX = 200
 _BIDDING_ZONE = re.compile(r"BZN\|")  # ENTSO-E appends this title, which has no cells
 TOTAL = re.compile(r"((grand )?totals?|sum|summe|gesamt):?", re.IGNORECASE)
-_HEADER_HINT = "specify --header-line N, or --columns a,b,c if there is no header; also check --delimiter"
+_HEADER_HINT = (
+    "specify --header-line N, or --columns a,b,c if there is no header; also check --delimiter. "
+    "If the file mixes several kinds of lines, copy those of one kind into a file of their own"
+)
 
 
 class CsvOptions(NamedTuple):
@@ -101,12 +104,18 @@ class TableLayout(NamedTuple):
         for row in read_rows(file, self.delimiter, self.last_line or self.end_line):
             if row.line >= self.data_line:
                 if not self.fits(row):
-                    hint = f"repair the line, end before it with `--last-line {row.line - 1}`, or check --delimiter"
-                    raise Refused(f"expected {count} fields on line {row.line}, found {len(row.cells)}", hint=hint)
+                    message = f"expected {count} fields on line {row.line}, found {len(row.cells)}"
+                    raise Refused(message, hint=self._misfit_hint(row))
                 yield CsvRow(row.line, row.cells[:count])
         if row and row.line > self.data_line and not self.last_line and TOTAL.fullmatch(row.cells[0].strip()):
             hint = f"omit it with `--last-line {row.line - 1}`, or import it with `--last-line {row.line}`"
             raise Refused(f"line {row.line} looks like a totals row", hint=hint)
+
+    def _misfit_hint(self, row: CsvRow) -> str:
+        if row.line > self.data_line or len(row.cells) > len(self.names):
+            return f"repair the line, end before it with `--last-line {row.line - 1}`, or check --delimiter"
+        listed = shlex.quote(",".join(name.replace(",", "") for name in self.names[: len(row.cells)]))
+        return f"if the rows omit the last columns, use `--data-line {row.line} --columns {listed}`"
 
 
 def open_csv(file: IO[bytes], options: CsvOptions) -> io.TextIOWrapper:
@@ -160,6 +169,7 @@ def _detect(file: IO[str], options: CsvOptions, has_times: bool) -> TableLayout:
             raise Refused(f"{delimiter!r} is not a valid delimiter", hint="use one character, or `\\t` for a tab")
         return _layout(delimiter, sample(delimiter), options, has_times)
     layouts, errors = [], []
+    splits_evenly = dict[int, Refused]()  # the errors of such delimiters, by the number of cells
     start = "".join(islice(islice(_lines(file), options.last_line), first_line - 1, first_line - 1 + SAMPLE_ROWS))
     for candidate in DELIMITERS:
         if candidate in start and (rows := sample(candidate)) and usual_length(rows) > 1:
@@ -169,11 +179,15 @@ def _detect(file: IO[str], options: CsvOptions, has_times: bool) -> TableLayout:
                 layouts.append(((mismatches, layout.title_rows), layout))
             except Refused as error:
                 errors.append(error)
+                if len({len(row.cells) for row in rows}) == 1:
+                    splits_evenly[len(rows[0].cells)] = error
     if not layouts:
         if errors:
             raise errors[0]
         return _single_column(sample(","), options, has_times)
     best, *others = [layout for rank, layout in layouts if rank == min(layouts)[0]]
+    if len(best.names) < max(splits_evenly, default=0):  # `best` has split a table without a header at decimal commas
+        raise splits_evenly[max(splits_evenly)]
     if others:
         message = f"the delimiter could be {best.delimiter!r} or {others[0].delimiter!r}"
         raise Refused(message, hint=f"choose one, as with `--delimiter {shlex.quote(best.delimiter)}`")
@@ -198,8 +212,11 @@ def _layout(delimiter: str, rows: list[CsvRow], options: CsvOptions, has_times: 
     names = [" ".join(cell.split()) for cell in cells]
     if names and _BIDDING_ZONE.match(names[-1]) and len(rows[-1].cells) == len(names) - 1:
         names.pop()
-    if len(names) < rows[min(index + 1, len(rows) - 1)].width or len(names) > len(header.cells):
-        raise Refused("the number of column names does not match the number of fields", hint=_HEADER_HINT)
+    below = rows[min(index + 1, len(rows) - 1)]
+    if len(names) < below.width or len(names) > len(header.cells):
+        row = below if len(names) < below.width else header
+        message = f"there are {len(names)} column names, but line {row.line} has {len(row.cells)} fields"
+        raise Refused(message, hint=_HEADER_HINT)
     label_rows = 0 if options.data_line else max(0, data_index - index - 1)
     data_line = rows[data_index].line if label_rows else header.line + (data_index > index)
     data_line = max(options.data_line or 0, data_line)

@@ -6,7 +6,7 @@ Arrow parses regular CSV. From the first irregular chunk on, the row-wise parser
 import io
 import os
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from itertools import batched, islice
 from typing import IO
@@ -63,7 +63,9 @@ class CsvCells:
         rows = read_rows(self._text, layout.delimiter, layout.last_line or layout.end_line)
         return (row for row in rows if row.line >= layout.data_line)
 
-    def intervals(self, date_column: str, times: TimeReader, options: CsvOptions) -> Iterator[pa.Table]:
+    def intervals(
+        self, date_column: str, times: TimeReader, options: CsvOptions, check_dates: Callable[[pa.Array], None]
+    ) -> Iterator[pa.Table]:
         """For a file with `days`: one row for each interval, with the columns `VALUE` and `START`."""
         days = self.days
         assert days is not None
@@ -74,6 +76,7 @@ class CsvCells:
             origins, starts_ms, values = list[int](), list[int](), list[str]()
             dates = [cells[date_at].strip() if date_at < len(cells) else "" for _, cells in chunk]
             try:
+                check_dates(pa.array(dates))
                 times.detect(dict.fromkeys(dates))
                 for number, (day, (_, cells)) in enumerate(zip(dates, chunk, strict=True)):
                     stop = days.stop if days.stop < len(self.names) else max(days.stop, chunk[number].width)

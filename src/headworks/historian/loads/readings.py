@@ -23,6 +23,7 @@ from headworks.historian.loads.cells import LINE, START, CsvCells, ParquetCells,
 from headworks.historian.loads.clock_changes import COMPARED_ROWS_MAX, RowTimes, TimedRows
 from headworks.historian.loads.shapes import ExportOptions, ExportShape, Frame, with_known_layout, with_titles
 from headworks.historian.loads.text_signals import TextSignals
+from headworks.historian.loads.times import TimeParser
 from headworks.historian.loads.values import FieldReader
 from headworks.history.changes.reconciling import Contradiction
 from headworks.history.changes.workspace import SQL_TIME
@@ -162,7 +163,8 @@ class _Export:
         self._row_times = RowTimes(self._times, self.shape, options, cells.unit)
         self.tables: Iterable[pa.Table] = cells
         if isinstance(cells, CsvCells) and cells.days:
-            self.tables = cells.intervals(self.shape.time_columns[0], self._times, options.csv)
+            check_dates = TimeParser(self._times).check_texts
+            self.tables = cells.intervals(self.shape.time_columns[0], self._times, options.csv, check_dates)
         self._named = [rule for name, rule in rules.items() if name not in ("key", "time", "*")]
         if options.signal_column and self.shape.quality:  # the column is no field
             self._named = [rule for rule in self._named if rule.path[0] != self.shape.quality.name]

@@ -59,7 +59,7 @@ class TimeParser:
         moments = cells.cast(pa.timestamp("ms")) if pa.types.is_date(cells.type) else cells
         if not pa.types.is_timestamp(moments.type):
             texts = stripped(cells)
-            self._check_texts(texts)
+            self.check_texts(texts)
             if self._pattern in _COMPACT_PATTERNS:
                 texts = _with_leading_zero(texts, self._pattern)
             if (moments := self._timestamps(texts)) is None:
@@ -67,8 +67,8 @@ class TimeParser:
         times_ms = moments.cast(pa.timestamp("ms", moments.type.tz), safe=False).cast(pa.int64())
         return (times_ms, times_ms) if moments.type.tz else self._localized(times_ms, cells)
 
-    def _check_texts(self, texts: pa.Array) -> None:
-        """As a Unix time, 202603020800 would be in 1976."""
+    def check_texts(self, texts: pa.Array) -> None:
+        """Raises BadCell for a date without separators. As a Unix time, 202603020800 would be in 1976."""
         for pattern in () if self._pattern else _COMPACT_PATTERNS:
             if _all_match(texts[:1], pattern) and _all_match(texts, pattern):
                 hint = f"declare the format, as in {self._reader.remedy(pattern=pattern)}, or a unit such as format=s"

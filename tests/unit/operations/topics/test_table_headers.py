@@ -186,3 +186,26 @@ def test_a_long_footer_does_not_hide_the_units():
 def test_a_remark_about_a_date_is_no_title():
     table = read_table(b"name,since\npump,no date\nfan,2026-03-02\nvalve,2026-03-03\n", {})
     assert (table.names, len(list(table.rows))) == (["name", "since"], 3)
+
+
+def test_a_day_without_separators_is_no_unix_time():
+    content = f"date,{','.join(f'{hour:02}:00' for hour in range(24))}\n20260302{',1.5' * 24}\n"
+    with pytest.raises(Refused, match="could be a date") as refusal:
+        loaded(content, fields=("kwh=value",))
+    assert "'time=date format=%Y%m%d'" in refusal.value.hint
+    rows = loaded(content, fields=("kwh=value", "time=date format=%Y%m%d"))
+    assert [row["time"] for row in rows] == [(1772409600 + 3600 * hour) * 1000 for hour in range(24)]
+
+
+def test_rows_that_omit_the_last_columns_get_a_remedy_that_works():
+    content = f"time,flow,heat,note,place\n{DATA}"
+    with pytest.raises(Refused) as refusal:
+        loaded(content)
+    assert "--data-line 2 --columns time,flow,heat`" in refusal.value.hint
+    assert readings(loaded(content, data_line=2, columns="time,flow,heat"))[1]["heat"] == 21
+
+
+def test_a_table_without_a_header_is_not_split_at_its_decimal_commas():
+    with pytest.raises(Refused, match="looks like data") as refusal:
+        loaded("1;2026.03.02 08:00;16,875;204;\n2;2026.03.02 08:15;16,625;204;\n")
+    assert "--columns column_1,column_2,column_3,column_4`" in refusal.value.hint
