@@ -5,7 +5,7 @@ from statistics import mean
 import pytest
 
 from support.plant_model import derived
-from support.plant_model.meters import DURATION_S, INTERVAL_S, generate_meter
+from support.plant_model.meters import DURATION_S, INTERVAL_S, generate_meter, is_overdue_in, silenced
 from support.sizes import seeds, size
 
 BATCH = 90  # meters in one topic
@@ -29,12 +29,16 @@ PATHS = {
 def topic(request):
     """Meters, and their records with the time of each one's arrival."""
     meters = [generate_meter(seed) for seed in range(request.param, min(request.param + BATCH, SEEDS.stop))]
+    return meters, arrivals_of(meters)
+
+
+def arrivals_of(meters):
     arrivals = [
         (message.arrival_s, record)
         for meter in meters
         for message, record in zip(meter.messages, derived.stored_records(meter), strict=True)
     ]
-    return meters, sorted(arrivals, key=lambda pair: pair[0])
+    return sorted(arrivals, key=lambda pair: pair[0])
 
 
 def is_marked(row):
@@ -83,6 +87,23 @@ def test_a_window_has_the_mean_of_its_valid_readings_and_is_marked_if_it_lacks_a
             assert "unknown" not in cell["notes"], context
             if not meter.has_undeclared_codes:
                 assert row["kw"] == (pytest.approx(mean(valid)) if valid else None), context
+
+
+@pytest.mark.parametrize(
+    ("key", "group_of"),
+    [("key", lambda meter: meter.key), ("cast(substr(key, 7) as int) >> 1 as key", lambda meter: str(meter.seed >> 1))],
+    ids=["each meter", "pairs of meters"],
+)
+def test_a_window_is_marked_exactly_if_one_of_its_meters_was_overdue(topic, key, group_of):
+    meters = [silenced(meter) for meter in topic[0] if not meter.has_undeclared_codes]
+    records = derived.through_window(f"select {key}, avg(kw) as kw from records group by 1", arrivals_of(meters))
+    cells = derived.report_cells(records, "kw", 60)
+    for group, rows in derived.table_rows(records).items():
+        members = [meter for meter in meters if group_of(meter) == group]
+        for row in rows:
+            is_overdue = any(is_overdue_in(meter, row["time"]) for meter in members)
+            assert is_marked(row) == is_overdue, row
+            assert ("uncertain" in (cells[group][row["time"]]["notes"] or "")) == is_overdue, row
 
 
 @pytest.mark.parametrize("increase", ["counter_delta(kwh)", "kwh - previous.kwh"])

@@ -160,6 +160,17 @@ class CollectionRecorder:
             self._enrol_keys(source, stage, now_ms)
         self.log.prune()
 
+    def retire(self, key: str, topic: str, now_ms: int) -> None:
+        """Stop expecting a sampled device until it sends again. An empty `topic` stands for all."""
+        for name, source in self.log.sources.items():
+            entries = (entry for entry in source.enrolments if key in entry.keys)
+            last = max(entries, key=attrgetter("from_ms", "revision"), default=None)
+            if last and last.timing and last.timing.kind == "sampled" and topic in ("", name.partition(" ")[2]):
+                entry = Enrolment(max(now_ms, last.from_ms), None, [key], self.log.next_revision(now_ms))
+                source.enrolments.append(entry)
+                if name in self._enrolments:
+                    self._enrolments[name][key] = entry
+
     def _enrol_keys(self, source: CollectingSource, stage: StageDevices, now_ms: int) -> None:
         """A change is dated to the previous examination, so that it covers the first reading of a new device."""
         if source.name not in self._enrolments:

@@ -226,6 +226,19 @@ class Timelines:
             self._timelines[membership, origin, fields] = self._build(membership, origin, fields)
         return self._timelines[membership, origin, fields]
 
+    def is_enrolled(self, key: str, time_ms: int, *, copied: bool = False) -> bool:
+        """Whether a source had a device at this time, even in an outage. If `copied`, no stage changes its records."""
+        latest = dict[_Source, Enrolment]()
+        for number, index in self._memberships.get(key, ()):
+            source = self._sources[number]
+            if source.enrolments[index].from_ms <= time_ms and (source.derivation == "copied" or not copied):
+                latest[source] = source.enrolments[index]
+        return any(
+            not source.recorded.is_load or any(span.start_ms <= time_ms < span.end_ms for span in source.spans)
+            for source, entry in latest.items()
+            if entry.timing is not None
+        )
+
     def fingerprint(self, period: range) -> list[object]:
         """Equal fingerprints mean equal boundaries and timings within the period."""
         start_ms, end_ms = period.start - 2 * EVIDENCE_MS, period.stop + 2 * EVIDENCE_MS

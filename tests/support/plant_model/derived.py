@@ -85,11 +85,9 @@ def through_careless_program(records):
 
 def through_window(sql, arrivals):
     """Windows of a minute, each of which closes at its end. `arrivals` has pairs of a time and a record."""
-    step, results, by_time = (
-        WindowStep(StageSpec(TOPIC, ("derived",), sql=sql, window_s=60), {}, None),
-        [],
-        defaultdict(list),
-    )
+    sources = sources_of([record for _, record in arrivals])
+    step = WindowStep(StageSpec(TOPIC, ("derived",), sql=sql, window_s=60), {}, None, sources)
+    results, by_time = [], defaultdict(list)
     for time_s, record in arrivals:
         by_time[time_s].append(record)
     for time_s in [*sorted(by_time), max(by_time) + 60]:

@@ -5,7 +5,7 @@ A meter sends its power `kw`, its counter `kwh` and a temperature every `INTERVA
 """
 
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import accumulate
 from typing import Any, NamedTuple
 
@@ -89,3 +89,20 @@ def generate_meter(seed: int) -> Meter:
             Message(time_s, time_s + DELAY_S * (number == delayed), members, kw, 100 + kwh, number not in failed)
         )
     return Meter(seed, entry, fault, sorted(messages, key=lambda message: message.arrival_s))
+
+
+def silenced(meter: Meter) -> Meter:
+    """The meter sends nothing while it has failed. Some start late, and some deliver a message of a long silence."""
+    start_s = 3 * INTERVAL_S if meter.seed % 4 == 0 else 0
+    sent = sorted(item._replace(arrival_s=item.time_s) for item in meter.messages if item.time_s >= start_s)
+    messages = [item for item in sent if item.is_valid]
+    if meter.seed % 2 and len(missing := [item for item in sent if not item.is_valid]) >= 3:
+        messages.append(missing[0]._replace(arrival_s=missing[0].time_s + DELAY_S))
+    return replace(meter, messages=sorted(messages, key=lambda message: message.arrival_s))
+
+
+def is_overdue_in(meter: Meter, start_s: int) -> bool:
+    """Whether the latest punctual message was over 2.25 intervals old at some time in a minute."""
+    times_s = [message.time_s for message in meter.messages if message.arrival_s == message.time_s]
+    instants = (start_s + second + 0.75 for second in range(60))
+    return any(not any(0 <= instant - time_s <= 2.25 * INTERVAL_S for time_s in times_s) for instant in instants)

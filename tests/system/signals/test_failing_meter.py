@@ -4,7 +4,9 @@ import json
 import sys
 import time
 from contextlib import closing
+from datetime import UTC, datetime
 from http.client import HTTPConnection
+from urllib.request import urlopen
 
 from support.cli import site
 from support.ports import free_port
@@ -49,3 +51,38 @@ def test_derived_topics_skip_or_mark_the_invalid_readings() -> None:
         assert rows(marked) == ["7.0,true", "7.0,false"]
         minute = f"resample('watts', 'm.w', every := '1m', since := '{start_s}', until := '{start_s + 60}')"
         assert rows(f'select "m.w", coverage from {minute}') == ["7000.0,0.5"]
+
+
+SAMPLED = """
+stages:
+  meter:
+    from: webhook:/meter
+    listen: {http: "tcp://127.0.0.1:PORT"}
+    device_interval: 1s
+    fields: {key: id, time: at}
+    to: readings
+  means: {from: readings, window: 10s, sql: "select key, avg(kw) as kw from records group by key", to: means}
+  store: {from: means, to: "parquet:archive/?every=1s"}
+"""
+
+
+def test_a_silence_marks_its_window_live_and_recomputed() -> None:
+    port = free_port()
+    with site() as here:
+        here.up(SAMPLED.replace("PORT", str(port)))
+        start_s = int(time.time()) // 10 * 10 - 90
+        messages = [{"id": "m", "at": start_s + at, "kw": 7} for at in range(41) if not 12 <= at < 18]
+        wait_for(lambda: urlopen(f"http://127.0.0.1:{port}/meter", json.dumps(messages).encode(), TIMEOUT_S).read())
+
+        def marks() -> list[str]:
+            sql = "select coalesce(headers like '%uncertain%', false) from store order by time limit 3"
+            return here.hw("query", sql, "--from", "1h", "--csv").out.splitlines()[1:]
+
+        wait_for(lambda: len(marks()) == 3, "the results")
+        assert marks() == ["false", "true", "false"]
+        until = datetime.fromtimestamp(start_s + 30, UTC).isoformat()
+        outcome = (
+            here.hw("stage", "recompute", "means", "--from", "1h", "--until", until, "--yes", "--json").good().json
+        )
+        assert [target["rows_after"] for target in outcome["targets"]] == [3]
+        assert marks() == ["false", "true", "false"]

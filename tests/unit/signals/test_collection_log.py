@@ -12,6 +12,7 @@ from headworks.signals import collection_log
 from headworks.signals.collection_log import CollectionLog, CollectionRecorder
 from headworks.signals.collection_topics import TopicGraph
 from headworks.signals.states import StageDevices, StageSettings
+from headworks.signals.timelines import Timelines
 from headworks.stage.signals.feed import DeviceFeed
 from headworks.streams.log.record_batch import Record
 from headworks.system.health.sources import dead_letters
@@ -224,3 +225,22 @@ def test_late_records_get_advice_that_their_stage_accepts(tmp_path, target, advi
     stage = f'{{from: raw, window: 10s, sql: "select avg(u) as u from records", to: "{target}"}}'
     spec = loaded_from(tmp_path, f"platform: plant\ntopics: {{raw: {{}}}}\nstages:\n  means: {stage}\n").spec
     assert dead_letters._recompute(State(spec=spec), "main.means", 0).startswith(advice)
+
+
+def test_a_retired_sampled_device_is_enrolled_again_when_it_sends():
+    node = Node()
+    node.status = SourceStatus(connected_s=node.now_s)
+    node.run(10)
+    node.devices.settings = StageSettings(interval_s=5)
+    node.run(10, "a", "b")
+    node.devices.remove("a")
+    node.recorder.retire("a", "", node.now_ms)
+    node.run(20)
+
+    def enrolled():
+        timelines = Timelines([node.source], "readings")
+        return [key for key in "ab" if timelines.is_enrolled(key, node.now_ms)]
+
+    assert enrolled() == ["b"]
+    node.run(10, "a")
+    assert enrolled() == ["a", "b"]

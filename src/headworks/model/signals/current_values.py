@@ -7,8 +7,6 @@ from typing import Literal
 
 import msgspec
 
-from headworks.model.signals.spans import CollectingSource
-
 PATH = "/v1/self/alarms/current"
 # Where the current values of a topic are. Other topics may hold events, which say nothing beyond their instant.
 Origin = Literal["devices", "topic", "recent"]
@@ -50,4 +48,3 @@ class RuleStart(msgspec.Struct, frozen=True):
     is_settled: bool = True  # False while a source has yet to restore the records that a crash has cost
     reported_until: dict[str, float] = {}
     unconfirmed: frozenset[str] = frozenset()
-    sources: list[CollectingSource] = []  # only on request

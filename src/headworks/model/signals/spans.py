@@ -12,6 +12,7 @@ from headworks.model.signals.validity import UNKNOWN, Recovery, Timing
 
 PATH, NODES_PATH, KEEPS_STATES_PATH = "/v1/signals/spans", "/v1/nodes/spans", "/v1/self/stage/spans"
 SAVE_PATH = f"{PATH}/save"
+STAGE_SOURCES_PATH = "/v1/self/stage/sources"
 # How a source's records reach a topic: unchanged; each as one record, possibly with another key; or in any other way.
 Derivation = Literal["copied", "mapped", "reduced"]
 DERIVATIONS: tuple[Derivation, ...] = ("copied", "mapped", "reduced")
@@ -71,7 +72,7 @@ class CollectingSource(msgspec.Struct, omit_defaults=True):
 
 
 class CollectingSources(msgspec.Struct):
-    """Response of GET /v1/signals/spans and /v1/nodes/spans. `revision` is that of the responding node."""
+    """Response of GET `PATH`, `NODES_PATH` and `STAGE_SOURCES_PATH`. `revision` is that of the responding node."""
 
     sources: list[CollectingSource]
     revision: int = 0

@@ -16,9 +16,9 @@ from headworks.foundation import files
 from headworks.history.archives import archive_stages, corrected_periods
 from headworks.host.procedures import Record, journal_file, read_record
 from headworks.model.signals.spans import PATH as SPANS_PATH
-from headworks.model.signals.spans import CollectingSources
+from headworks.model.signals.spans import CollectingSource, CollectingSources
 from headworks.model.stage.graph import reachable
-from headworks.model.stage.specs import Address, StageSpec, group_of, stage_in
+from headworks.model.stage.specs import Address, StageSpec, group_of, stage_in, without_topic_options
 from headworks.names import short
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.procedures import Procedure, Progress
@@ -161,7 +161,9 @@ class _Run:
                 unit = find_stage(platform, job.name)
                 home = stage_history.stage_home(self._home, history, platform.name, unit)
                 options = process_options(self._home, unit, self._launches[job.name])
-                process = StageProcess(replace(job, home=home, topics=platform.topics), options, self._procedure.report)
+                sources = self._sources_of(without_topic_options(job.spec.source)) if job.spec.window_s else []
+                complete = replace(job, home=home, topics=platform.topics, sources=sources)
+                process = StageProcess(complete, options, self._procedure.report)
                 members.append(Member(job, stack.enter_context(closing(process)).run))
             yield Chain(members, self._order, self._superseded.get(first.spec.source), self._corrected())
 
@@ -183,8 +185,11 @@ class _Run:
         raise NotFound(f"cannot find an archive of {parse_address(reader.source).shown}", hint=hint)
 
     def _polled_keys(self, topic: str) -> frozenset[str]:
+        return frozenset(Timelines(self._sources_of(topic), topic).null_marking_keys)
+
+    def _sources_of(self, topic: str) -> list[CollectingSource]:
         response = self._client.call("GET", f"{SPANS_PATH}?{urlencode({'topic': topic})}")
-        return frozenset(Timelines(msgspec.convert(response, CollectingSources).sources, topic).null_marking_keys)
+        return msgspec.convert(response, CollectingSources).sources
 
     def _archive_target(self, source: str) -> tuple[str, Address] | None:
         """The stage and the directory that `history.TOPIC` reads."""

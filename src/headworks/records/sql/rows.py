@@ -149,6 +149,7 @@ class RowReader:
         sql: str,
         *,
         per_record: bool = False,
+        binds_key: bool = False,
         state: StateReferences | None = None,
         lookups: QueryDatabase | None = None,
         on_strings: Callable[[], None] = lambda: None,
@@ -169,7 +170,8 @@ class RowReader:
             self.warn("datetime() is compared as a string with a different time format; use it on both sides")
         self._binds_all = self._usage.has_star and not self.is_filter
         self._required = missing_columns(state.stateless_sql if state else sql, (*METADATA_COLUMNS, ALONE), lookups)
-        self._has_key, self._has_headers = (self._binds_all or name in self.names for name in ("key", "headers"))
+        self._has_key = binds_key or self._binds_all or "key" in self.names
+        self._has_headers = self._binds_all or "headers" in self.names
         self._metadata = ("key",) * self._has_key + ("time",) + ("headers",) * self._has_headers + (*self._state,)
         self._shapes: dict[tuple[Any, ...], _Shape] = {}
         self._signatures = 0

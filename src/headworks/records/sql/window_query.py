@@ -10,9 +10,9 @@ not depend on how partitions were interleaved. If the query fails, bisection fin
 import json
 import re
 import sqlite3
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
-from functools import lru_cache, partial
+from functools import lru_cache
 from itertools import batched, chain
 from typing import Any, NamedTuple
 
@@ -32,7 +32,7 @@ from headworks.records.sql.scan import PARAMETERS_MAX, interleaved
 from headworks.records.sql.statements import METADATA_COLUMNS, compiles, missing_columns
 from headworks.records.sql.syntax import Expression
 from headworks.records.sql.text import normalized
-from headworks.records.sql.window_validity import WindowValidity
+from headworks.records.sql.window_validity import Silences, WindowValidity
 from headworks.streams.log.record_batch import Record
 from headworks.streams.log.record_columns import RecordColumns
 
@@ -73,10 +73,10 @@ def _gathered(chunks: Iterable[Chunk]) -> Iterator[Chunk]:
 class WindowQuery:
     """A query over the records of a window. Not thread-safe, but other threads may read `warnings`."""
 
-    def __init__(self, sql: str) -> None:
+    def __init__(self, sql: str, silences: Silences | None = None) -> None:
         self._sql = normalized(sql)
         self._statements: dict[tuple[str, ...], str] = {}
-        self._reader = RowReader(sql, on_strings=self._statements.clear)
+        self._reader = RowReader(sql, binds_key=silences is not None, on_strings=self._statements.clear)
         self._originals = self._original_columns()
         self._required = missing_columns(self._sql, METADATA_COLUMNS)
         self._database = connect("")
@@ -91,7 +91,8 @@ class WindowQuery:
         self._coverage = Coverage(self._sql)
         self._unseen = {name for name in self._required if name.casefold() not in self._coverage.optional}
         self._unknown = set[str]()  # the same, once a window has had records
-        self.validity = WindowValidity(self._sql)
+        self.validity = WindowValidity(self._sql, silences)
+        self._time_ms = 0  # the start of the current window
         self.filtered = 0  # the records of the last window that contributed to no result
 
     def _original_columns(self) -> dict[str, str]:
@@ -124,7 +125,8 @@ class WindowQuery:
         self._database.window = None if end_ms is None else (time_ms / 1000, end_ms / 1000)
         self._columns, self._types = {name: name for name in METADATA_COLUMNS}, {}
         self._text_columns = set()
-        self.validity.begin()
+        self._time_ms = time_ms
+        self.validity.begin(range(time_ms, end_ms or time_ms))
         failed = dict[int, str]()
         received = 0
         try:
@@ -145,7 +147,7 @@ class WindowQuery:
             stored = received - len(failed)
             self.filtered = stored - self._count_used(stored) if results else stored
             self._note_skipped_texts()
-            return self.validity.marked(results, partial(self._select_doubtful, time_ms)), failed
+            return self.validity.marked(results, self), failed
         except sqlite3.Error as error:
             raise Unavailable(f"cannot store the rows of a window in a temporary file: {error}") from error
         finally:
@@ -256,12 +258,30 @@ class WindowQuery:
                 if not NUMERIC.fullmatch(text):
                     self.validity.doubtful[number] = key.encode() if isinstance(key, str) else key
 
-    def _select_doubtful(self, time_ms: int) -> list[Record]:
-        """The results of only the doubtful records, which reveal their groups. Deletes all other rows."""
+    def results_of_devices(self, keys: Collection[bytes | None], stand_ins: Sequence[Record]) -> list[Record] | None:
+        """See `Isolation`. The stand-ins get negative numbers."""
+        records = (record._replace(timestamp_ms=self._time_ms) for record in stand_ins)
+        for chunk in chunks_of(enumerate(records, -len(stand_ins))):
+            self._insert(chunk)
+        self._database.execute("savepoint whole_window")
+        self._database.execute(
+            f"delete from rows where {_NUMBER} >= 0 and hex(key) not in (select value from json_each(?))",
+            [json.dumps([(key or b"").hex().upper() for key in keys])],
+        )
+        try:
+            (stored,) = self._database.execute("select count(*) from rows").fetchone()
+            return self._select(self._time_ms) if self._count_used(stored) else None
+        except Refused:
+            return []
+        finally:
+            self._database.execute("rollback to whole_window")
+
+    def results_of_doubtful(self) -> list[Record]:
+        """See `Isolation`. Deletes all other rows."""
         numbers = json.dumps(list(self.validity.doubtful))
         self._database.execute(f"delete from rows where {_NUMBER} not in (select value from json_each(?))", [numbers])
         with suppress(Refused):
-            return self._select(time_ms)
+            return self._select(self._time_ms)
         return []
 
     def _numbers(self) -> list[int]:

@@ -8,29 +8,16 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from math import inf
 
-import msgspec
-
 from headworks.errors import Error
-from headworks.model.signals.current_values import PATH, RuleStart
 from headworks.model.signals.spans import CollectingSource
 from headworks.records.event_order import order_ms
 from headworks.signals.timelines import NEVER_MS, Lifetime, Timeline, Timelines
-from headworks.stage.alarms.current_values import BRIEF_TIMEOUT_S, CurrentValues
+from headworks.stage.alarms.current_values import CurrentValues
 from headworks.stage.alarms.held_fields import Reading
 from headworks.streams.log.record_batch import Record
-from headworks.unit.calls import Endpoint, call_once
+lazy from headworks.stage.source_spans import FRESH_S, RETRY_S
 
-FRESH_S = 2.0  # the age up to which spans serve newer records
-RETRY_S = 10.0
 RECONNECTION_S, POLL_S = 3.0, 0.2  # a source reports its return after its first records
-
-
-def fetch_sources() -> list[CollectingSource]:
-    """The spans of the rule's topic."""
-    if not (endpoint := Endpoint()).path:
-        return []
-    response = call_once(endpoint, "GET", f"{PATH}?spans=1", b"", BRIEF_TIMEOUT_S)
-    return msgspec.msgpack.decode(response, type=RuleStart).sources
 
 
 class DeviceHistory:

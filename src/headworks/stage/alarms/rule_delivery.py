@@ -23,7 +23,7 @@ from headworks.records.frames import Frame
 from headworks.stage.alarms.alarm_reports import AlarmReports
 from headworks.stage.alarms.alert_rule import BATCH_RECORDS_MIN, AlertRule
 from headworks.stage.alarms.current_values import HISTORY_S, CurrentValues, TopicTail, current_values, fetch_rule_start
-from headworks.stage.alarms.device_history import DeviceHistory, fetch_sources
+from headworks.stage.alarms.device_history import DeviceHistory
 from headworks.stage.alarms.key_patterns import KeyPatterns, patterns_of
 from headworks.stage.alarms.rule_source import RuleSource
 from headworks.stage.alarms.shared_reports import shared_reports
@@ -43,6 +43,7 @@ from headworks.streams.client.interface import END, START, KafkaClient, TopicPar
 from headworks.streams.client.offset_ranges import fetch_retained
 from headworks.streams.log.record_batch import Record
 from headworks.unit.calls import variable
+lazy from headworks.stage.source_spans import fetch_sources
 
 SLOW_OFFSETS_MAX = 1000  # of each partition, which are searched for the recent records of slow clocks
 CHECK_S = 1.0

@@ -21,6 +21,7 @@ from typing import NamedTuple
 
 from headworks.connector_api.registry import parse_address
 from headworks.model.records.schema_types import schema_types
+from headworks.model.signals.spans import CollectingSource
 from headworks.model.specs import TopicSchema, TopicSpec
 from headworks.model.stage.graph import downstream
 from headworks.model.stage.specs import Address, StageSpec, without_topic_options
@@ -59,6 +60,7 @@ class OfflineStage(NamedTuple):
     env: Mapping[str, str] = {}
     directory: str = ""
     lookup_rows: Mapping[str, Sequence[LookupRow]] = {}
+    sources: Sequence[CollectingSource] = ()  # from which a window learns the timings of its devices
 
 
 class Output(NamedTuple):
@@ -132,7 +134,7 @@ class Runner:
         schema = self._schema(target)
         spec = stage.spec
         if spec.window_s:
-            return WindowStep(spec, stage.env, schema)
+            return WindowStep(spec, stage.env, schema, stage.sources)
         source = parse_address(spec.source).name
         store = StateStore("sql")
         types = schema_types(schema.text) if schema else {}

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from headworks.errors import Refused
 from headworks.model.records.record_schema import record_schema
+from headworks.model.signals.spans import CollectingSource
 from headworks.model.specs import TopicSchema
 from headworks.model.stage.positions import Position
 from headworks.model.stage.specs import StageSpec
@@ -23,6 +24,7 @@ from headworks.stage.kafka.topics import OffsetPositions
 from headworks.stage.transforms.latest_values import LatestValues
 from headworks.stage.transforms.state_store import StateStore
 from headworks.stage.transforms.transform import Result, Transform
+from headworks.stage.windowing.overdue_devices import OverdueDevices
 from headworks.stage.windowing.skipped_periods import SkippedPeriods
 from headworks.stage.windowing.window_buffer import WindowBuffer
 from headworks.stage.windowing.window_grid import grid_of
@@ -188,10 +190,16 @@ class LatestStep:
 
 
 class WindowStep:
-    """A stage with a window. `schema` is that of its target."""
+    """A stage with a window. `schema` is that of its target, and `sources` collected its input."""
 
-    def __init__(self, spec: StageSpec, env: Mapping[str, str], schema: TopicSchema | None) -> None:
-        self._query = WindowQuery(spec.sql)
+    def __init__(
+        self,
+        spec: StageSpec,
+        env: Mapping[str, str],
+        schema: TopicSchema | None,
+        sources: Sequence[CollectingSource] = (),
+    ) -> None:
+        self._query = WindowQuery(spec.sql, OverdueDevices(lambda: sources) if sources else None)
         self._grid = grid_of(spec.window_s, env)
         self._windows = Windows(self._grid, round(spec.late_s * 1000), {})
         self._skipped = SkippedPeriods(spec.sql, self._grid)

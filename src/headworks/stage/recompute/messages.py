@@ -6,6 +6,7 @@ import msgspec
 
 from headworks.errors import Conflict
 from headworks.history.coverage import Gap
+from headworks.model.signals.spans import CollectingSource
 from headworks.model.specs import TopicSpec
 from headworks.model.stage.home import StageHome
 from headworks.model.stage.specs import StageSpec
@@ -39,6 +40,7 @@ class Job(msgspec.Struct, frozen=True):
     input_fd: int | None = None  # the spool of the stage before it
     archive: Archive | None = None  # of the first stage's source
     scratch: str = ""  # a directory for sorting, unless the stage's user cannot write to it
+    sources: list[CollectingSource] = []  # of the input of a window
 
 
 class StepRequest(msgspec.Struct, frozen=True):

@@ -4,7 +4,7 @@ The topic is preferred because it has the original payloads. The archive is list
 it has no record beyond the mark. Its files are neither merged nor corrected until `close`.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from itertools import chain
 from pathlib import Path
@@ -14,6 +14,7 @@ from headworks.history.archives import corrected_periods, directory_history
 from headworks.history.coverage import Gap, without
 from headworks.history.topic_chunks import TopicPart, records_in
 from headworks.history.topic_coverage import TopicCoverage
+from headworks.model.signals.spans import CollectingSource
 from headworks.records.doubtful_readings import rated_as_archived
 from headworks.stage.recompute.messages import OVERTAKEN, Archive, InputCoverage
 from headworks.stage.recompute.ranges import NEVER_MS, TimeRange
@@ -49,6 +50,10 @@ class SourceInput:
         """Release the archive."""
         self._history = None
         self._lock.close()
+
+    def with_loads(self, collecting: Sequence[CollectingSource]) -> Sequence[CollectingSource]:
+        """The sources of the records, which differ from those that were `collecting` if the archive is open."""
+        return self._history.journal.sources(collecting, self._topic) if self._history else collecting
 
     def check_uncorrected(self) -> None:
         """Raises Conflict if the history has been changed since `open`. The results would revert that change."""

@@ -21,9 +21,11 @@ from headworks.records.sql.window_query import Chunk, WindowQuery, chunks_of
 from headworks.stage.delivery import Delivery
 from headworks.stage.interface import Batch, Ends, RefusedWrite, RolledBack
 from headworks.stage.route import Route
+from headworks.stage.source_spans import fetch_sources
 from headworks.stage.transforms.transform import Unchanged
 from headworks.stage.windowing.barrier import pause
 from headworks.stage.windowing.barrier_setup import barrier_of
+from headworks.stage.windowing.overdue_devices import OverdueDevices
 from headworks.stage.windowing.skipped_periods import SkippedPeriods
 from headworks.stage.windowing.window_buffer import WindowBuffer
 from headworks.stage.windowing.window_grid import grid_of
@@ -48,7 +50,9 @@ class WindowDelivery(Delivery):
     def __init__(self, name: str, ends: Ends, route: Route) -> None:
         super().__init__(name, ends._replace(every_s=0.0), Unchanged())
         self._round_interval_s = ends.every_s  # reading never pauses, since it causes no writes
-        self._route, self._query = route, WindowQuery(route.spec.sql)
+        self._route = route
+        self._overdue = OverdueDevices(fetch_sources, reads_all=route.spec.instances == 1)
+        self._query = WindowQuery(route.spec.sql, self._overdue)
         self.delay_s += route.spec.window_s + route.spec.late_s + ends.every_s
         self._grid = grid_of(route.spec.window_s, os.environ)
         self._skipped = SkippedPeriods(route.spec.sql, self._grid)
@@ -93,6 +97,7 @@ class WindowDelivery(Delivery):
             added = Mark(min(mark.closed_ms for mark in marks.values()))
             marks |= dict.fromkeys(self._positions.keys() - known.keys(), added)
         self._reset(marks)
+        self._overdue.refresh()  # in case the system process is unavailable when the first window closes
         if marks and self._windows.checkpoint(self._positions) != self._target.written:
             self._commit([])
 

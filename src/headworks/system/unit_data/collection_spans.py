@@ -48,6 +48,7 @@ class CollectionSpans:
         self._rejected = dict[str, int]()  # by node: the revision that it did not deliver
         self._saving, self._changed = asyncio.Lock(), asyncio.Event()
         context.nodes.own_status.spans_revision = lambda: self._recorder.log.revision
+        context.unit_data.on_forget = self._retire
 
     def observe(self, stage: str) -> None:
         """Call after each report of a source."""
@@ -111,6 +112,10 @@ class CollectionSpans:
             for reached in [graph.reached_from(source.topics)]
         ]
         return CollectingSources(sources, log.revision)
+
+    def _retire(self, key: str, topic: str) -> None:
+        self._recorder.retire(key, topic, self._now_ms())
+        self._changed.set()
 
     def _now_ms(self) -> int:
         return round(self._context.clock.now().wall * 1000)

@@ -108,6 +108,7 @@ class UnitData:
         self.devices = DeviceTable(home / Layout.STORE_FOLDER, self._stage_problem)
         self.devices.on_change = controller.conditions.notify
         self.last_seen = LastSeen()
+        self.on_forget: Callable[[str, str], None] = lambda key, topic: None
         self.redis: RedisMirror | None = None  # mirrors values to Redis
         self._redis_problem = ""
         self._config_changed = asyncio.Event()
@@ -160,6 +161,7 @@ class UnitData:
         """Remove the live values of a key until its next reading. Returns the number of stages that had the key."""
         removed = self.devices.forget(key, topic)
         self.last_seen.forget(key)
+        self.on_forget(key, topic)
         for stage, names in removed.items():
             values = await self.values.get(names)
             await self.values.forget([value.name for value in values if unit_of(value.by) == stage])

@@ -10,7 +10,6 @@ from headworks.model.alarms.controls import (
 )
 from headworks.model.alarms.rules import AlarmReport, KeysToRetire, split_alarm_id
 from headworks.model.signals.current_values import PATH, RuleStart
-from headworks.model.stage.specs import without_topic_options
 from headworks.signals.current_values import rule_start
 from headworks.system.alarms.rule_relations import former_alerts, former_recoveries
 from headworks.system.api.context import ApiContext
@@ -36,20 +35,17 @@ async def report_alarms(context: ApiContext, http: Http) -> KeysToRetire:
     return KeysToRetire(keys, is_stored)
 
 
-@endpoint("GET", PATH, query=("devices", "spans"))
+@endpoint("GET", PATH, query=("devices",))
 async def current_values(context: ApiContext, http: Http) -> Response:
     """Get the current values from which the calling rule starts, in MessagePack.
 
-    `devices=0` omits them. `spans=1` returns only the collection spans of the rule's topic.
+    `devices=0` omits them.
     """
-    wants_spans = http.query_params.get("spans") == "1"
-    episodes = {} if wants_spans else (await context.alerts.current_episodes()).episodes
+    episodes = (await context.alerts.current_episodes()).episodes
     state = context.controller.state
     unit = state.unit(unit_of(context, http).instance)
     if state.spec is None or unit is None or unit.stage is None or (rule := unit.stage.rule) is None:
         raise Refused("cannot return current values to a unit that is not an alert rule")
-    if wants_spans:
-        return _packed(RuleStart(sources=context.spans.of_topic(without_topic_options(unit.stage.source))))
     start, basis = RuleStart(), rule.basis(unit.stage.source)
     if http.query_params.get("devices") != "0":
         start = rule_start(context.unit_data.devices, state.spec, unit.stage.source, rule.key)
@@ -60,8 +56,4 @@ async def current_values(context: ApiContext, http: Http) -> Response:
         inherited=frozenset(split_alarm_id(id)[1] for id in former_alerts(state, basis)),
         reported_until=former_recoveries(state, episodes.values(), basis),
     )
-    return _packed(start)
-
-
-def _packed(start: RuleStart) -> Response:
     return Response(msgspec.msgpack.encode(start), media_type="application/octet-stream")

@@ -4,7 +4,15 @@ from starlette.responses import Response
 
 from headworks import names
 from headworks.errors import NotFound, Refused
-from headworks.model.signals.spans import KEEPS_STATES_PATH, NODES_PATH, PATH, SAVE_PATH, CollectingSources, SignalTopic
+from headworks.model.signals.spans import (
+    KEEPS_STATES_PATH,
+    NODES_PATH,
+    PATH,
+    SAVE_PATH,
+    STAGE_SOURCES_PATH,
+    CollectingSources,
+    SignalTopic,
+)
 from headworks.model.stage.specs import without_topic_options
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
@@ -37,7 +45,17 @@ async def changed_spans(context: ApiContext, http: Http) -> CollectingSources:
 @endpoint("GET", KEEPS_STATES_PATH)
 async def signal_topic(context: ApiContext, http: Http) -> SignalTopic:
     """Check whether the calling stage reads a topic of devices."""
+    return SignalTopic(context.spans.has_signals(_source_topic(context, http)))
+
+
+@endpoint("GET", STAGE_SOURCES_PATH)
+async def stage_sources(context: ApiContext, http: Http) -> CollectingSources:
+    """List the collection spans of the topic that the calling stage reads."""
+    return CollectingSources(context.spans.of_topic(_source_topic(context, http)))
+
+
+def _source_topic(context: ApiContext, http: Http) -> str:
     unit = context.controller.state.unit(names.unit_of(unit_of(context, http).instance))
     if unit is None or unit.stage is None:
         raise NotFound("cannot find the topic: this unit is not a stage")
-    return SignalTopic(context.spans.has_signals(without_topic_options(unit.stage.source)))
+    return without_topic_options(unit.stage.source)
