@@ -14,8 +14,8 @@ from headworks.records.event_order import order_ms
 from headworks.signals.timelines import NEVER_MS, Lifetime, Timeline, Timelines
 from headworks.stage.alarms.current_values import CurrentValues
 from headworks.stage.alarms.held_fields import Reading
+from headworks.stage.source_spans import FRESH_S, RETRY_S
 from headworks.streams.log.record_batch import Record
-lazy from headworks.stage.source_spans import FRESH_S, RETRY_S
 
 RECONNECTION_S, POLL_S = 3.0, 0.2  # a source reports its return after its first records
 

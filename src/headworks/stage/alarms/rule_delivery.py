@@ -33,6 +33,7 @@ from headworks.stage.interface import Batch, Ends
 from headworks.stage.kafka.topics import OffsetPositions
 from headworks.stage.route import Route
 from headworks.stage.signals.device_time import arrival_ms_of
+from headworks.stage.source_spans import fetch_sources
 from headworks.stage.tick.reader import NEAR_OFFSETS_MAX
 from headworks.stage.tick.slots import next_slot
 from headworks.stage.transforms.state_store import Checkpoint
@@ -43,7 +44,6 @@ from headworks.streams.client.interface import END, START, KafkaClient, TopicPar
 from headworks.streams.client.offset_ranges import fetch_retained
 from headworks.streams.log.record_batch import Record
 from headworks.unit.calls import variable
-lazy from headworks.stage.source_spans import fetch_sources
 
 SLOW_OFFSETS_MAX = 1000  # of each partition, which are searched for the recent records of slow clocks
 CHECK_S = 1.0

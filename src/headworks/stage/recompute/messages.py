@@ -6,12 +6,12 @@ import msgspec
 
 from headworks.errors import Conflict
 from headworks.history.coverage import Gap
-from headworks.model.signals.spans import CollectingSource
 from headworks.model.specs import TopicSpec
 from headworks.model.stage.home import StageHome
 from headworks.model.stage.specs import StageSpec
 from headworks.stage.recompute.ranges import ALL_TIME, NEVER_MS, TimeRange
 from headworks.stage.windowing.window_grid import WindowGrid
+lazy from headworks.model.signals.spans import CollectingSource
 
 Step = Literal["mark", "settle", "compute", "compare", "replace"]
 OVERTAKEN = "recompute_overtaken"  # the code of the Conflict for input that has changed since its mark
@@ -40,7 +40,8 @@ class Job(msgspec.Struct, frozen=True):
     input_fd: int | None = None  # the spool of the stage before it
     archive: Archive | None = None  # of the first stage's source
     scratch: str = ""  # a directory for sorting, unless the stage's user cannot write to it
-    sources: list[CollectingSource] = []  # of the input of a window
+    # Those of the input of a window. Quoted, because a struct evaluates its annotations when it is defined.
+    sources: "list[CollectingSource]" = []  # noqa: UP037
 
 
 class StepRequest(msgspec.Struct, frozen=True):
