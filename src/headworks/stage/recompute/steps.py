@@ -94,7 +94,9 @@ class StageSteps:
         return TopicSnapshot(self._client, self._source.name)
 
     def _runner(self, emit: Callable[[Output], None]) -> closing[Runner]:
-        stage, home = OfflineStage(self._job.name, self._job.spec, dict(os.environ)), os.environ.get("HEADWORKS_HOME")
+        job, home = self._job, os.environ.get("HEADWORKS_HOME")
+        sources = self._source_input.with_loads(job.sources) if job.spec.window_s else ()
+        stage = OfflineStage(job.name, job.spec, dict(os.environ), sources=sources)
         return closing(Runner([stage], emit, topics=self._job.topics, home=home or "", clients=client_of))
 
     # --- mark
