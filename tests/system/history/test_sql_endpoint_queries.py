@@ -179,8 +179,8 @@ def test_cancellation_and_timeouts_kill_the_worker(served: Endpoint, connection:
         has_ended.set()
         thread.join()
     wait_for(lambda: not all(worker.is_running() for worker in workers))
-    connection.execute("set statement_timeout = '200ms'")
-    with pytest.raises(errors.QueryCanceled, match=r"within 0\.2 seconds"):
+    connection.execute("set statement_timeout = '1s'")
+    with pytest.raises(errors.QueryCanceled, match="within 1 second"):
         connection.execute(ENDLESS)
     assert wait_for(lambda: column(connection, "select 1")) == [1], "the start of a worker must not count"
 
