@@ -5,15 +5,17 @@ import os
 import shutil
 from collections.abc import Callable
 from datetime import UTC, datetime
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from random import Random
 
 import pytest
 from msgspec.structs import replace
 
+from headworks.connector_api.registry import parse_address
 from headworks.connectors.lines.runtime import follower, ledger, listing, tracker
 from headworks.connectors.lines.runtime.chunks import CHUNK_BYTES
+from headworks.connectors.lines.runtime.rows import RowReader
 from headworks.errors import Unavailable
 from headworks.native.birth_times import birth_ns
 from headworks.records.event_order import HISTORICAL, queued_ms
@@ -97,11 +99,19 @@ class Logger:
         os.truncate(self._path, 0)
 
 
+def detect_each_layout_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The files of all seeds begin alike, and their first three rows show the layout."""
+    reader = RowReader(parse_address("file:*.csv"), "json")
+    layout = cache(partial(RowReader.layout, reader))
+    monkeypatch.setattr(RowReader, "layout", lambda _, start, is_final: layout(start[:120], is_final=is_final))
+
+
 @pytest.mark.parametrize("has_time", [False, True])
 def test_each_row_is_stored_once_and_in_order(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, has_time: bool) -> None:
     monkeypatch.setattr(ledger, "NOTE_ENTRIES_MAX", ledger.BATCH_FILES_MAX + 3)
     monkeypatch.setattr(follower, "BATCH_RECORDS_MAX", 50)
     monkeypatch.setattr(follower, "PART_CHARS", 208)
+    detect_each_layout_once(monkeypatch)
     for seed in seeds(size("FILE_SEEDS", 12, gate=3)):
         chance, directory = Random(seed), tmp_path / str(seed)
         directory.mkdir()

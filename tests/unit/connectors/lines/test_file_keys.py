@@ -3,6 +3,7 @@
 import os
 import shutil
 from collections.abc import Callable
+from datetime import datetime, timedelta
 from functools import partial
 from pathlib import Path
 
@@ -28,6 +29,17 @@ def follow(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Follow:
     return partial(Following, monkeypatch, logs)
 
 
+def edit(stage: Following, pattern: str) -> None:
+    stage.spec = replace(stage.spec, source=f"file:{stage.directory}/{pattern}")
+    stage.restart()
+
+
+def rows(start: str, value: int, count: int = 3) -> str:
+    """One each minute."""
+    first = datetime.fromisoformat(start)
+    return "".join(f"{first + timedelta(minutes=minute):%Y-%m-%dT%H:%M:%SZ},{value}\n" for minute in range(count))
+
+
 def keys(stage: Following) -> list[str]:
     stage.run(15)
     return [(record.key or b"").decode() for record in stage.records]
@@ -49,7 +61,15 @@ def keys(stage: Following) -> list[str]:
         ("pump-2027010512.csv", "pump"),
         ("20270105_120000_SN123456.csv", "SN123456"),
         ("pump-12-27-01-05.csv", "pump-12"),
-        ("hall-2027-01-05-pump.csv", "hall--pump"),
+        ("hall-2027-01-05-pump.csv", "hall-pump"),
+        ("wx_05Jan2027.csv", "wx"),
+        ("mon2_2027-Jan-05.csv", "mon2"),
+        ("pump5_January2027.csv", "pump5"),
+        ("doy_2027_005.csv", "doy"),
+        ("ux_1799150400.csv", "ux"),
+        ("tz_2027-01-05T12-00-00Z.csv", "tz"),
+        ("ip-5.1.27.5.csv", "ip-5.1.27.5"),
+        ("10.1.27.5_2027-01-05.csv", "10.1.27.5"),
         ("05.01.2027.csv", "logs"),
         ("hall/2027-01/sensor.2.csv", "hall/sensor.2"),
         ("2027/01/05/pump.csv", "pump"),
@@ -58,7 +78,7 @@ def keys(stage: Following) -> list[str]:
         ("meter-201105-20270105.csv", "meter-201105"),
         ("meter-2027-01-09.csv", "meter-2027-01-09"),
         ("20270105_1001.csv", "1001"),
-        ("meter-2027-01-05-02.csv", "meter--02"),
+        ("meter-2027-01-05-02.csv", "meter-02"),
     ],
 )
 def test_a_part_of_a_name_is_a_date_only_if_the_rows_agree(follow: Follow, name: str, key: str, has_time: bool) -> None:
@@ -178,12 +198,110 @@ def test_devices_with_similar_names_and_equal_rows_stay_apart(
     assert len(keys(stage)) == 24 and not stage.incidents
 
 
-def test_equal_files_whose_numbers_both_agree_with_the_rows_raise_an_incident(follow: Follow) -> None:
+@pytest.mark.parametrize("has_time", [False, True])
+@pytest.mark.parametrize("is_idle", [False, True])
+@pytest.mark.parametrize(
+    ("pattern", "devices", "start"),
+    [
+        ("tc-20270109-{key}.csv", ["1001", "1002"], "2027-01-09 10:00"),
+        ("ch-20270109-{key}.csv", ["0001", "0002"], "2027-01-09 00:00"),
+        ("2027-01_{key}.csv", ["09", "10"], "2027-01-09 00:00"),
+        ("meter-{key}.csv", ["270109", "270110"], "2027-01-09 10:00"),
+    ],
+)
+def test_files_that_overlap_in_time_wait_for_a_stated_key(
+    follow: Follow, pattern: str, devices: list[str], start: str, *, is_idle: bool, has_time: bool
+) -> None:
+    stage = follow("*.csv", fields=TIME * has_time)
+    for value, device in enumerate(devices):
+        stage.append(pattern.format(key=device), "t,v\n" + rows(start, 0 if is_idle else value))
+    assert not keys(stage) and "two devices (put `{key}` in the pattern" in stage.source.warning
+    edit(stage, pattern)
+    assert keys(stage) == [devices[0]] * 3 + [devices[1]] * 3 and not (stage.incidents or stage.source.warning)
+
+
+def test_a_contested_key_goes_to_no_further_file(follow: Follow) -> None:
     stage = follow("*.csv", fields=TIME)
-    for name in ("meter-270105.csv", "meter-270106.csv"):
-        stage.append(name, IDLE_DAY)
-    assert keys(stage) == ["meter"] * 12
-    assert ["taken for a copy" in text and "{key}" in text for text in stage.incidents] == [True]
+    for name in ("ch-20270109-0001.csv", "ch-20270109-0002.csv"):
+        stage.append(name, "t,v\n" + rows("2027-01-09", 0))
+        assert keys(stage) == ["ch"] * 3
+    (stage.directory / "ch-20270109-0001.csv").unlink()
+    stage.run()
+    stage.restart()
+    stage.append("ch-20270110-0002.csv", "t,v\n" + rows("2027-01-10", 0))
+    assert keys(stage) == ["ch"] * 3
+    edit(stage, "ch-*-{key}.csv")
+    assert keys(stage) == ["ch"] * 3 + ["0002"] * 6 and not stage.incidents
+
+
+@pytest.mark.parametrize("has_time", [False, True])
+def test_files_that_grow_in_turns_are_reported_and_one_waits(follow: Follow, has_time: bool) -> None:
+    stage = follow("*.csv", fields=TIME * has_time)
+    for minute in range(5):
+        for device in (4, 5):
+            time = f"2027-01-15T08:0{minute}:0{device}Z" if has_time else "none"
+            stage.append(f"meter-27011{device}.csv", "t,v\n" * (minute == 0) + f"{time},{device}\n")
+            stage.run(2)
+    stage.restart()
+    assert [row["v"] for row in stage.run()].count(5) == (1 if has_time else 2)
+    assert ["grow at the same time" in text for text in stage.incidents] == [True]
+    edit(stage, "meter-{key}.csv")
+    assert sorted(row["v"] for row in stage.run(15)) == [4] * 5 + [5] * 5
+
+
+@pytest.mark.parametrize(
+    ("start", "count", "stored"),
+    [("2027-01-09 23:59", 3, 123), ("2027-01-09 23:58:58", 3, 123), ("2027-01-09 22:00", 240, 240)],
+    ids=["boundary row", "corrected clock", "cumulative export"],
+)
+def test_successive_files_may_touch_or_repeat_each_other(follow: Follow, start: str, count: int, stored: int) -> None:
+    stage = follow("*.csv", fields=TIME)
+    stage.append("pump-2027-01-09.csv", "t,v\n" + rows("2027-01-09 22:00", 1, 120))
+    stage.run()
+    stage.append("pump-2027-01-10.csv", "t,v\n" + rows(start, 1, count))
+    assert keys(stage) == ["pump"] * stored and not (stage.incidents or stage.source.warning)
+
+
+def test_numbered_files_that_follow_each_other_get_advice(follow: Follow) -> None:
+    stage = follow("*.csv", fields=TIME)
+    for day in ("08", "09"):
+        stage.append(f"md_01{day}.csv", "t,v\n" + rows(f"2027-01-{day}", 1))
+        stage.append(f"room-01{day}.csv", "t,v\n" + rows("2027-01-09", 1))
+    stage.run()
+    assert all(word in stage.source.advice for word in ("md_0108", "md_0109", "{key}"))
+    assert "room" not in stage.source.advice
+    stage.append("md_0108.csv", rows("2027-01-09", 1))
+    stage.run()
+    assert not stage.source.advice
+
+
+@pytest.mark.parametrize("has_time", [False, True])
+def test_a_file_pauses_while_the_pattern_does_not_match_it(follow: Follow, has_time: bool) -> None:
+    stage = follow("*.csv", fields=TIME * has_time)
+    for name in ("pump.csv", "test.csv"):
+        stage.append(name, "t,v\n" + rows("2027-01-09 10:00", 1, 1))
+    stage.run(15)
+    edit(stage, "pump*.csv")
+    for name in ("pump.csv", "test.csv"):
+        stage.append(name, rows("2027-01-09 11:00", 2, 1))
+    stage.run()
+    stage.restart()
+    assert keys(stage) == ["pump", "test", "pump"]
+    edit(stage, "*.csv")
+    assert keys(stage) == ["pump", "test", "pump", "test"] and not stage.incidents
+
+
+@pytest.mark.parametrize("typo", ["{key}_*.csv", "{key}.csv"])
+def test_undoing_an_edit_of_the_pattern_restores_the_key(follow: Follow, typo: str) -> None:
+    stage = follow("*.csv", fields=TIME)
+    path = stage.append("pump-2027-01-09.csv", "t,v\n" + rows("2027-01-09 10:00", 1))
+    stage.run()
+    edit(stage, typo)
+    stage.run()
+    assert ("no file matches" in stage.source.warning) == ("_" in typo)
+    edit(stage, "*.csv")
+    stage.append(path.name, rows("2027-01-09 11:00", 2))
+    assert keys(stage) == ["pump"] * 6 and not (stage.incidents or stage.source.advice or stage.source.warning)
 
 
 @pytest.mark.parametrize("has_time", [False, True])

@@ -96,10 +96,10 @@ def read_chunk(file: LogFile, entry: FileEntry, reader: RowReader, rows_max: int
     return chunk
 
 
-def last_chunk(file: LogFile, reader: RowReader) -> Chunk:
+def last_chunk(file: LogFile, reader: RowReader, tail_bytes: int = ROW_BYTES_MAX) -> Chunk:
     """The rows at the end of a file, of which the first may be torn. Raises Replaced or OSError."""
     entry = FileEntry(0, file.inode)
-    if (offset := file.size - ROW_BYTES_MAX) > ROW_BYTES_MAX:
+    if (offset := file.size - tail_bytes) > tail_bytes:
         with file.opened() as opened:
             entry = entry._replace(read=mark_at(opened, offset - offset % 2), state=State.TORN)
     return read_chunk(file, entry, reader, CHUNK_BYTES)

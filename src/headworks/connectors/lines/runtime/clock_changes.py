@@ -71,7 +71,7 @@ class ClockChanges:
         """Both instants of each row with a time, in seconds."""
         values = {index: row.value for index, row in enumerate(chunk.rows) if not row.fault}
         firsts = self._instants(values, near_ms=1)
-        repeated = {index: values[index] for index, time_s in firsts.items() if self._is_repeated(time_s)}
+        repeated = {index: values[index] for index, time_s in firsts.items() if self.is_repeated(time_s)}
         seconds = self._instants(repeated, near_ms=LATEST_MS)
         return {index: (time_s, seconds.get(index, time_s)) for index, time_s in firsts.items()}
 
@@ -82,7 +82,8 @@ class ClockChanges:
         pairs = zip(origins, (record.timestamp_ms for record in results), strict=True)
         return {indexes[origin]: time_ms // 1000 for origin, time_ms in pairs if time_ms < LATEST_MS}
 
-    def _is_repeated(self, time_s: int) -> bool:
+    def is_repeated(self, time_s: int) -> bool:
+        """Whether its local time occurs twice."""
         local = datetime.fromtimestamp(time_s, self.zone)
         return local.utcoffset() != local.replace(fold=1).utcoffset()
 

@@ -4,27 +4,51 @@ Whether such a part of a file's name is a date or a serial number is decided in 
 """
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from itertools import islice
 from typing import NamedTuple
 
 NUMBERS_MAX = 24  # in one text
-DATE_CHARS_MAX = len("2027-01-05 12:00:00")
+DATE_CHARS_MAX = len("2027-September-05 12:00:00")
 HOUR, DAY = timedelta(hours=1), timedelta(days=1)
 CLOCK_SLACK = timedelta(minutes=15)  # a date has a day, which covers time zones and a rotation in the morning
 
 _YEAR = r"(?P<year>(?:19|20)\d\d)"
 _SHORT_YEAR = r"(?P<year>\d\d)"
-_CLOCK = r"(?:[-_.T ;,]?(?P<hour>\d\d)(?:[-_.:]?(?P<minute>\d\d)(?:[-_.:]?[0-5]\d)?)?)?"
+_CLOCK = r"(?:[-_.T ;,]?(?P<hour>\d\d)(?:[-_.:]?(?P<minute>\d\d)(?:[-_.:]?(?P<second>[0-5]\d))?)?)?"
+_MONTH_NAMES = [
+    "january",
+    "february",
+    "march",
+    "april",
+    "may",
+    "june",
+    "july",
+    "august",
+    "september",
+    "october",
+    "november",
+    "december",
+]
+_MONTH_NUMBERS = {spelling: number for number, name in enumerate(_MONTH_NAMES, 1) for spelling in (name, name[:3])}
+MONTH_NAME = rf"(?i:(?<![a-z])(?:{'|'.join(_MONTH_NUMBERS)})(?![a-z]))"
 _DAYS = [
-    re.compile(order.format(year=year, month=f"(?P<month>{digits})", day=f"(?P<day>{digits})", to=separator) + _CLOCK)
+    re.compile(order.format(year=year, month=f"(?P<month>{month})", day=f"(?P<day>{day})", to=separator) + _CLOCK)
     for order in ("{year}{to}{month}{to}{day}", "{day}{to}{month}{to}{year}", "{month}{to}{day}{to}{year}")
     for year in (_YEAR, _SHORT_YEAR)
-    for separator, digits in (("", r"\d\d"), ("[-_./]", r"\d\d?"))
+    for separator, month, day in (("", r"\d\d|[A-Za-z]{3,}", r"\d\d"), ("[-_./]", r"\d\d?|[A-Za-z]{3,}", r"\d\d?"))
 ]
-_MONTHS = [re.compile(rf"{_YEAR}[-_.]?(?P<month>\d\d)"), re.compile(rf"(?P<month>\d\d)[-_.]{_YEAR}")]
+_DAYS += [re.compile(rf"{_YEAR}[-_.]?(?P<ordinal>[0-3]\d\d)"), re.compile(r"(?P<unix>1[5-9]\d{8})(?:\d{3})?")]
+_MONTHS = [
+    re.compile(rf"{_YEAR}[-_.]?(?P<month>\d\d|{MONTH_NAME})"),
+    re.compile(rf"(?P<month>\d\d(?=[-_.])|{MONTH_NAME})[-_.]?{_YEAR}"),
+]
+_NUMBER = re.compile(rf"[0-9]+|{MONTH_NAME}")
+_ZONE = re.compile(r"(?:Z|UTC|\+[01]\d[-:]?[03]0)(?![A-Za-z0-9])")
+_OCTET = r"(?:0|[1-9]\d{0,2})"
+_IP_ADDRESS = re.compile(rf"(?<!\d)(?<!\d\.){_OCTET}(?:\.{_OCTET}){{3}}(?!\.?\d)")
 
 
 class Period(NamedTuple):
@@ -56,7 +80,8 @@ class DatePart(NamedTuple):
 
 def date_parts(text: str) -> list[DatePart]:
     """The longest come first. They may overlap, as `2027-01-05` and `2027-01-05-12` do."""
-    numbers = list(islice(re.finditer("[0-9]+", text), NUMBERS_MAX))
+    text = _IP_ADDRESS.sub(lambda address: "#" * len(address[0]), text)
+    numbers = list(islice(_NUMBER.finditer(text), NUMBERS_MAX))
     spans = [
         (first.start(), last.end())
         for index, first in enumerate(numbers)
@@ -68,7 +93,13 @@ def date_parts(text: str) -> list[DatePart]:
     for index, part in enumerate(parts):
         if not any(day is not part and day.overlaps(part) for day in days):  # unlike `2027-01` in `2027-01-05`
             parts[index] = part._replace(periods=[*part.periods, *_periods(text[part.start : part.end], _MONTHS)])
-    return sorted((part for part in parts if part.periods), key=lambda part: part.start - part.end)
+    dates = (_with_zone(part, text) for part in parts if part.periods)
+    return sorted(dates, key=lambda part: part.start - part.end)
+
+
+def _with_zone(part: DatePart, text: str) -> DatePart:
+    zone = _ZONE.match(text, part.end)
+    return part._replace(end=zone.end()) if zone else part
 
 
 def disjoint(parts: Sequence[DatePart]) -> list[DatePart]:
@@ -82,13 +113,24 @@ def disjoint(parts: Sequence[DatePart]) -> list[DatePart]:
 
 def _periods(text: str, formats: Sequence[re.Pattern[str]]) -> Iterator[Period]:
     for match in filter(None, (pattern.fullmatch(text) for pattern in formats)):
-        fields = {name: int(digits) for name, digits in match.groupdict().items() if digits}
-        year = fields["year"] if fields["year"] >= 100 else 2000 + fields["year"]
-        with suppress(ValueError):
-            start = datetime(
-                year, fields["month"], fields.get("day", 1), fields.get("hour", 0), fields.get("minute", 0)
-            )
-            if "day" in fields:
-                yield Period(start, start + (HOUR if "hour" in fields else DAY))
-            else:
-                yield Period(start, (start + 31 * DAY).replace(day=1))
+        with suppress(KeyError, ValueError):  # there is no such month or day
+            yield _period({name: _number(word) for name, word in match.groupdict().items() if word})
+
+
+def _number(word: str) -> int:
+    return int(word) if word.isdigit() else _MONTH_NUMBERS[word.lower()]
+
+
+def _period(fields: Mapping[str, int]) -> Period:
+    if "unix" in fields:
+        start = datetime.fromtimestamp(fields["unix"], UTC).replace(tzinfo=None)
+        return Period(start, start + HOUR)
+    year = fields["year"] if fields["year"] >= 100 else 2000 + fields["year"]
+    if "ordinal" in fields:
+        start = datetime.strptime(f"{year} {fields['ordinal']}", "%Y %j")
+        return Period(start, start + DAY)
+    hour, minute, second = (fields.get(unit, 0) for unit in ("hour", "minute", "second"))
+    start = datetime(year, fields["month"], fields.get("day", 1), hour, minute, second)
+    if "day" in fields:
+        return Period(start, start + (HOUR if "hour" in fields else DAY))
+    return Period(start, (start + 31 * DAY).replace(day=1))

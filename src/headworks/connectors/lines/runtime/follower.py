@@ -19,9 +19,9 @@ from typing import Any, NamedTuple
 from headworks.connector_api.claims import digest
 from headworks.connectors.lines.runtime.chunks import Chunk, read_chunk
 from headworks.connectors.lines.runtime.clock_changes import ClockChanges
-from headworks.connectors.lines.runtime.keys import Evidence, Keys
+from headworks.connectors.lines.runtime.keys import Evidence, Keys, Successions
 from headworks.connectors.lines.runtime.ledger import BATCH_FILES_MAX, FileEntry, Ledger, Pace, State
-from headworks.connectors.lines.runtime.listing import FilePattern, LogFile, Replaced, is_rotated
+from headworks.connectors.lines.runtime.listing import FilePattern, LogFile, Replaced, is_rotated, name_digest
 from headworks.connectors.lines.runtime.naming import Naming
 from headworks.connectors.lines.runtime.rows import Row, RowReader
 from headworks.connectors.lines.runtime.tracker import Tracker
@@ -128,6 +128,7 @@ class FileFollower(LiveSource):
         super().__init__(route)
         self.address = address = route.source
         self.pattern = FilePattern(address.place)
+        self._pattern_digest = name_digest(address.place)[:4].hex()
         self.reader = RowReader(address, route.spec.payload_format, dict(route.spec.fields))
         self.checkpoints = HomeCheckpoints(route.target.name)
         self._report, self._skips_contents = route.report, route.spec.start == "newest"
@@ -143,7 +144,8 @@ class FileFollower(LiveSource):
     def _begin(self, ledger: Ledger) -> None:
         self._ledger = ledger
         self._tracker = Tracker(ledger, self._naming, self._report_loss, have_time=self.has_device_time)
-        self._keys = Keys(ledger, self._naming, self._evidence)
+        self._keys = Keys(ledger, self._naming, self._evidence, self._report_doubt, uses_names=self._uses_names)
+        self._successions = Successions(ledger, self._evidence)
         self._turns, self.unread = Turns(), {}
         self._waiting_since_s = dict[int, float]()  # of the rows in each chunk
         self._is_awaiting_file = False  # until the next listing
@@ -167,9 +169,13 @@ class FileFollower(LiveSource):
 
     @property
     def advice(self) -> str:
-        keys = self._keys.with_digits_like_dates if self._uses_names else ()
-        text = "look like dates, but the rows have other times; if the keys are wrong, put `{key}` in the pattern"
-        return escape_controls(f"parts of {first_few(keys)} {text}") if keys else ""
+        findings = []
+        if self._uses_names and (keys := self._keys.with_digits_like_dates):
+            findings.append(f"parts of {first_few(keys)} look like dates, but the rows have other times")
+        if keys := self._successions.keys:
+            findings.append(f"{first_few(keys)} may be successive files of one device")
+        remedy = "if the keys are wrong, put `{key}` in the pattern"
+        return escape_controls("; ".join([*findings, remedy])) if findings else ""
 
     def status(self) -> SourceStatus:
         return SourceStatus(outage=self._outage, is_starting=not (self.connection.since_s or self._outage))
@@ -192,7 +198,7 @@ class FileFollower(LiveSource):
             self._tracker.skip_contents()
         except (OSError, Replaced) as error:
             raise Unavailable(f"cannot find the ends of {self.address.shown}: {error}") from error
-        self._ledger.at_ms = time.time_ns() // 1_000_000
+        self._ledger.at_ms, self._ledger.pattern = time.time_ns() // 1_000_000, self._pattern_digest
         self._ledger.make_room()
 
     def read(self, places: Mapping[int, Position], wait_s: float) -> list[Batch]:
@@ -275,6 +281,8 @@ class FileFollower(LiveSource):
         finally:
             self._list_at = began_s + max(LIST_S, (time.monotonic() - began_s) / LISTING_SHARE_MAX)
         self._keys.update(self._tracker.files)
+        if self._uses_names:
+            self._successions.update(self._tracker.files, self._keys.of)
         self._outage, self._expected_at = "", max(self._list_at, time.monotonic())
         if self._next_connection and not self._tracker.is_undecided:
             self.connection, self._next_connection = self._next_connection, None
@@ -290,8 +298,12 @@ class FileFollower(LiveSource):
         return True
 
     def _update_tracker(self, now_s: float) -> None:
+        """A file that does not match is followed only if it has been renamed, not if the pattern has been edited."""
+        is_new_pattern = self._ledger.pattern not in ("", self._pattern_digest)
         inodes = {entry.inode for entry in self._ledger.entries.values() if State.GONE not in entry.state}
-        self._tracker.update(self.pattern.list_files(inodes), now_s)
+        listing = self.pattern.list_files(() if is_new_pattern else inodes)
+        self._tracker.update(listing, now_s, is_new_pattern=is_new_pattern)
+        self._ledger.pattern = self._pattern_digest
 
     def _recovery(self) -> Recovery:
         if self._ledger.is_damaged or not self._ledger.entries:
@@ -500,7 +512,8 @@ class FileFollower(LiveSource):
 
     def _update_warning(self) -> None:
         warnings = [self._outage]
-        if not (self._outage or self._ledger.entries):
+        entries = self._ledger.entries.values()
+        if not (self._outage or self._tracker.files) and all(State.GONE in entry.state for entry in entries):
             warnings.append(f"no file matches {self.address.shown}")
         if self._problems:
             warnings.append(escape_controls(f"cannot read {first_few(sorted(self._problems.values()))}"))

@@ -27,7 +27,7 @@ _FIELDS = f"<I6s6s{NAME_BYTES}sQ6sQ6sIBI4B{BIRTH_BYTES}s"
 _ENTRY = struct.Struct(f"{_FIELDS}{KEY_DIGEST_BYTES}s")  # a multiple of 3 bytes, for Base64
 _ENTRY_UP_TO_0_6 = struct.Struct(f"{_FIELDS}x")
 _VERSION = "2."  # precedes entries that have a key
-_NOTE = re.compile(r"files=1&at=(\d+)&base=(\d+)\.([0-9a-f]*)&changed=([\w.-]*)", re.ASCII)
+_NOTE = re.compile(r"files=1&at=(\d+)&base=(\d+)\.([0-9a-f]*)(?:&of=(\w*))?&changed=([\w.-]*)", re.ASCII)
 
 
 class State(IntFlag):
@@ -38,6 +38,9 @@ class State(IntFlag):
     GONE = 4  # the file has vanished, but may return
     REPORTED = 8  # its unfinished last line
     OLD_KEY = 16  # its logger has had its key since a release that took any likely digits for a date
+    STATED_KEY = 32  # by `{key}`, so it ends with that
+    CONTESTED = 64  # another file shows that the dates in its name may be serial numbers
+    OF_KEY = OLD_KEY | STATED_KEY
 
 
 class Mark(NamedTuple):
@@ -106,6 +109,8 @@ class Checkpoints(Protocol):
 class Ledger:
     """`entries` is read-only for callers. `at_ms` is the time of the last change.
 
+    `pattern` is a digest of the pattern that has selected the files, or empty if that is unknown.
+
     If the checkpoint of a note is missing, the ledger `is_damaged`, and uses the one that is left.
     """
 
@@ -114,16 +119,17 @@ class Ledger:
         self.entries = dict[int, FileEntry]()
         self._changed = dict[int, FileEntry]()
         self.at_ms = self._generation = 0
-        self._digest = ""
+        self._digest = self.pattern = ""
         self._additions = self._added_entries = 0
         self.is_damaged = False
         match = _NOTE.fullmatch(note)
         self.is_new = match is None
         if match is not None:
             self.at_ms, self._generation, self._digest = int(match[1]), int(match[2]), match[3]
+            self.pattern = match[4] or ""
             if self._generation:
                 self._load_checkpoint()
-            for entry in _unpacked(match[4]):
+            for entry in _unpacked(match[5]):
                 self.put(entry)
         self._last_number = max(self.entries, default=0)
 
@@ -183,7 +189,7 @@ class Ledger:
     def note(self, advanced: Mapping[int, FileEntry] = {}) -> str:
         """The note for the current entries, of which a batch has `advanced` some."""
         changed = _packed({**self._changed, **advanced}.values())
-        return f"files=1&at={self.at_ms}&base={self._generation}.{self._digest}&changed={changed}"
+        return f"files=1&at={self.at_ms}&base={self._generation}.{self._digest}&of={self.pattern}&changed={changed}"
 
 
 def _digest_of(text: str) -> str:

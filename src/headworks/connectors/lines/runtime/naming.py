@@ -18,6 +18,7 @@ from headworks.native import IS_WINDOWS
 
 KEY_DIGEST_BYTES = 4
 DATE_PARTS_MAX = 8  # of a name
+_SEPARATORS = "-_. "
 _EXTENSION = re.compile(r"\.[A-Za-z]\w*([._-][0-9][0-9._-]*|\.(old|bak|done))?$|(?<=[A-Za-z])\.[0-9]+$")
 _GENERATION = re.compile(r"[._-][0-9]{1,3}$")  # as in `tank.1.csv`
 _TOKEN = re.compile(rf"{re.escape(KEY_PLACEHOLDER)}|\[!?\]?[^\]]*\]|.", re.DOTALL)
@@ -58,7 +59,8 @@ class Naming:
         """The name without its extension and these parts, which must not overlap."""
         stem = _EXTENSION.sub("", name)
         for part in sorted(dates, reverse=True):
-            stem = stem[: part.start] + stem[part.end :]
+            before, after = stem[: part.start], stem[part.end :]
+            stem = before + (after.lstrip(_SEPARATORS) if before.endswith(tuple(_SEPARATORS)) else after)
         return self._trimmed(stem)
 
     def key_up_to_0_6(self, name: str) -> str:
@@ -84,7 +86,7 @@ class Naming:
         return [self.key_up_to_0_6(name), *(self.key_without(name, chosen) for chosen in choices)]
 
     def _trimmed(self, stem: str) -> str:
-        return "/".join(filter(None, (word.strip("-_. ") for word in stem.split("/")))) or self._directory
+        return "/".join(filter(None, (word.strip(_SEPARATORS) for word in stem.split("/")))) or self._directory
 
     def _stated_keys(self, name: str) -> list[str]:
         """The shortest and the longest. A wildcard prefers a whole date, so `{key}-*` splits `pump-a-2027-01-05`."""

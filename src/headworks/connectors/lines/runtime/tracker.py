@@ -82,7 +82,7 @@ class Tracker:
             if entry.modified_s >= newest_s or (entry.modified_s >= newest_s - RECENT_S and not is_rotated(entry.name))
         }
 
-    def update(self, listing: Sequence[LogFile], now_s: float) -> None:
+    def update(self, listing: Sequence[LogFile], now_s: float, *, is_new_pattern: bool = False) -> None:
         """Raises Replaced if the listing is out of date."""
         self._free = {file.path: file for file in listing}
         self._named = {_name_digest(file): file for file in listing}
@@ -91,12 +91,12 @@ class Tracker:
         present = self._entries(is_gone=False)
         started = [entry for entry in present if entry.read.offset]
         unstarted = [entry for entry in present if not entry.read.offset]
-        located = self._locate(started)
+        located = self._locate([*started, *(entry for entry in unstarted if State.CONTESTED in entry.state)])
         located |= self._copies([entry for entry in started if entry.number not in located])
         shortened = self._short_copies([entry for entry in started if entry.number not in located])
         located |= self._returned()
         taken = {file.inode for file in (*located.values(), *(file for file, _ in shortened))}
-        located |= self._locate(unstarted)
+        located |= self._locate([entry for entry in unstarted if entry.number not in located])
         missing = [entry for entry in unstarted if entry.number not in located]
         copied = {entry.number for entry in missing if entry.inode in taken or self._has_copy(entry, listing)}
         torn = self._torn_inodes(located)
@@ -115,7 +115,11 @@ class Tracker:
             is_torn = entry.inode in torn and not entry.read.offset
             self._note_present(entry.with_state(State.TORN) if is_torn else entry, now_s)
         for entry in present:
-            if entry.number not in self.files:
+            if entry.number in self.files:
+                continue
+            if is_new_pattern and entry.name_digest not in self._named:
+                self._note_deselected(entry)
+            else:
                 self._note_missing(entry, now_s, is_copy=entry.number in copied, is_rewritten=entry.number in rewritten)
 
     def _has_new_lines(self, entry: FileEntry) -> bool:
@@ -139,9 +143,12 @@ class Tracker:
         return located | self._claim(missing, attrgetter("key"), lambda file: self._naming.possible_keys(file.name))
 
     def _returned(self) -> dict[int, LogFile]:
-        """Files that are back, as after a share was unmounted. Content alone could match an unrelated file by now."""
+        """Files that are back, as with a share or an earlier pattern. Content alone could match another file by now."""
         gone = [entry for entry in self._entries(is_gone=True) if entry.read.offset] if self._free else []
-        located = self._claim(gone, attrgetter("name_digest"), lambda file: [_name_digest(file)])
+        born = [entry for entry in gone if entry.birth != UNKNOWN_BIRTH]
+        located = self._claim(born, attrgetter("inode", "birth"), lambda file: [(file.inode, file.birth)])
+        gone = [entry for entry in gone if entry.number not in located]
+        located |= self._claim(gone, attrgetter("name_digest"), lambda file: [_name_digest(file)])
         gone = [entry for entry in gone if entry.number not in located]
         return located | self._claim(gone, attrgetter("modified_s"), lambda file: [_modified_s(file)])
 
@@ -174,7 +181,7 @@ class Tracker:
         is deleted. So `tank.csv` can become `tank.csv.1`, but Monday's name can become Tuesday's only if the time of
         modification is unchanged, or a new file has Monday's name, as after a rotation.
         """
-        if _is_same_file(entry, file) and (entry.birth == file.birth != UNKNOWN_BIRTH or not file.is_selected):
+        if _is_proved_same(entry, file) or (_is_same_file(entry, file) and not file.is_selected):
             return True
         if not self._is_of_logger(entry, file):
             return False
@@ -241,7 +248,7 @@ class Tracker:
                         and self._has_mark(file, entry.first)
                     ):
                         read = self._mark(file, file.size)
-                        copied = entry._replace(read=read, state=entry.state & State.OLD_KEY)
+                        copied = entry._replace(read=read, state=entry.state & State.OF_KEY)
                         copies.append((self._free.pop(file.path), copied))
                         break
         return copies
@@ -325,7 +332,7 @@ class Tracker:
         names = []
         for number, file in () if self._have_time else located.items():
             entry = self._ledger.entries[number]
-            is_fully_read = not entry.state & ~State.OLD_KEY and entry.first.offset and entry.read.offset == file.size
+            is_fully_read = not entry.state & ~State.OF_KEY and entry.first.offset and entry.read.offset == file.size
             is_touched = _is_same_file(entry, file) and _modified_s(file) != entry.modified_s
             if is_fully_read and is_touched and file.size < MARK_BYTES:
                 names.append(file.name)
@@ -362,7 +369,8 @@ class Tracker:
         before = self._ledger.entries.get(number, entry)
         if number in self._unobserved and not file.is_selected and before.name_digest != entry.name_digest:
             self._report(f"{before.name} became {file.name} during an outage; other such files are not read")
-        if State.GONE in before.state and before.modified_s != entry.modified_s and not self._have_time:
+        has_grown = _is_proved_same(before, file) and file.size > before.read.offset
+        if State.GONE in before.state and before.modified_s != entry.modified_s and not (self._have_time or has_grown):
             self._report(
                 f"{file.name} is back and begins as before, so it is continued; if it is new, rows are missing"
             )
@@ -390,6 +398,16 @@ class Tracker:
             self._report(f"{event} during an outage, so rows may be missing{again}")
         elif entry.read.offset and (again or is_active):
             self._report(f"{event} while it was in use, so its last rows may be missing{again}")
+        self._note_gone(entry)
+
+    def _note_deselected(self, entry: FileEntry) -> None:
+        """Its key and offset remain, in case a later pattern matches it again."""
+        if State.UNREAD in entry.state:
+            self._report(f"{entry.name} has unread rows, but does not match the new pattern")
+        self._note_gone(entry)
+
+    def _note_gone(self, entry: FileEntry) -> None:
+        number = entry.number
         self._ledger.put(entry.with_state(State.GONE))
         self._unobserved.discard(number)
         for facts in (self._missing_since, self._versions, self._changed_at, self._listed_at):
@@ -436,6 +454,10 @@ class Tracker:
 
 def _is_same_file(entry: FileEntry, file: LogFile) -> bool:
     return entry.inode == file.inode and (entry.birth == file.birth or UNKNOWN_BIRTH in (entry.birth, file.birth))
+
+
+def _is_proved_same(entry: FileEntry, file: LogFile) -> bool:
+    return entry.inode == file.inode and entry.birth == file.birth != UNKNOWN_BIRTH
 
 
 def _known_mark(entry: FileEntry) -> Mark:

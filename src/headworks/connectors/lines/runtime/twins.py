@@ -85,7 +85,8 @@ class Twins:
             is_edited = shares_several and end < min(file.size, twin.read.offset)
             doubt = f"{alike} and then differs, so rows may be repeated" if is_edited else ""
             if entry.read.offset < end == file.size == other.size and self._may_be_two_devices(file, other):
-                doubt = f"{alike} and is taken for a copy; if they are two devices, put `{{key}}` in the pattern"
+                remedy = "put `{key}` in the pattern, and import the skipped rows with `hw topic produce --csv`"
+                doubt = f"{alike} and is taken for a copy; if they are two devices, {remedy}"
             return (skipped if end > entry.read.offset else entry), doubt
         if end <= entry.read.offset:
             return entry, ""
@@ -97,7 +98,7 @@ class Twins:
         return entry, f"{alike} and is read anyway, so rows may be repeated"
 
     def _may_be_two_devices(self, file: LogFile, other: LogFile) -> bool:
-        """The serial numbers 270105 and 270106 both pass for dates, if the first rows are from that week."""
+        """Such files usually wait (`keys.py`), but not with a key of 0.6.0, or one that is not from the name."""
         if self._naming.is_stated or original_name(file.name) == original_name(other.name):
             return False
         return bool(self._naming.date_parts(file.name) and self._naming.date_parts(other.name))
