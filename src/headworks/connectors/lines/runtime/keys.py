@@ -25,6 +25,7 @@ from headworks.errors import Refused
 
 WITNESSES = 3  # rows from each end of a file, in case one is damaged
 HEAD_BYTES = 4096  # in which most files have their first rows
+TAIL_SIZES = 256, 8192  # the second is for long rows
 RIVALS_MAX = 4  # the newest files of a key, with which a new one is compared
 _NUMBER = re.compile(rf"\d+|{MONTH_NAME}")
 _UNIX_TIME = re.compile(r"(?<![\d.])([12]\d{9})(?:\d{3}){0,3}(?!\d)")
@@ -94,7 +95,8 @@ class Evidence:
         with suppress(OSError):
             rows = self._first_rows(file)
             if times := self._moments(file, rows):
-                times += self._moments(file, last_chunk(file, self._reader, HEAD_BYTES).rows[-WITNESSES:])
+                tails = (last_chunk(file, self._reader, size).rows[-WITNESSES:] for size in TAIL_SIZES)
+                times += next(filter(None, (self._moments(file, tail) for tail in tails)), [])
                 return Extent(min(times[0], times[-1]), max(times[0], times[-1]), rows[0].value)
         return None
 
