@@ -172,8 +172,8 @@ class FileFollower(LiveSource):
         findings = []
         if self._uses_names and (keys := self._keys.with_digits_like_dates):
             findings.append(f"parts of {first_few(keys)} look like dates, but the rows have other times")
-        if keys := self._successions.keys:
-            findings.append(f"{first_few(keys)} may be successive files of one device")
+        if successive := self._successions.keys:
+            findings.append(f"{first_few(successive)} may be successive files of one device")
         remedy = "if the keys are wrong, put `{key}` in the pattern"
         return escape_controls("; ".join([*findings, remedy])) if findings else ""
 
