@@ -103,7 +103,7 @@ def network() -> Network:
 def test_values_get_the_type_of_their_birth(data_type: int, parts: dict[str, Any], expected: Any) -> None:
     network = Network()
     send(network, "NBIRTH", "n", 0, metric(name="x", alias=0, type=data_type, null=1))
-    assert send(network, "NDATA", "n", 1, metric(alias=0, **parts)) == {"n:x": expected}
+    assert send(network, "NDATA", "n", 1, metric(alias=0, **parts), at_s=1) == {"n:x": expected}
 
 
 def test_a_value_that_does_not_fit_ends_the_previous_one(network: Network) -> None:
@@ -169,54 +169,108 @@ def stored_s(network: Network, kind: str, *metrics: bytes, sent_s: float, arriva
     return [round((record.timestamp_ms - NOW_MS) / 1000, 1) for record in records]
 
 
-def flow(at_s: float, **parts: Any) -> bytes:
-    return metric(1.0, name="flow", time=NOW_MS + round(1000 * at_s), **parts)
+def flow(at_s: float, value: float = 1.0, **parts: Any) -> bytes:
+    return metric(value, name="flow", time=NOW_MS + round(1000 * at_s), **parts)
+
+
+def timeline(records: list[Record]) -> list[tuple[Any, ...]]:
+    """The second and the value of each record, followed by its marks."""
+    marks = {HISTORICAL: "historical", WRONG_CLOCK: "misdated"}
+    return [
+        (
+            round((record.timestamp_ms - NOW_MS) / 1000, 1),
+            *shown([record]).values(),
+            *(name for header, name in marks.items() if header in record.headers),
+        )
+        for record in records
+    ]
+
+
+def sent(network: Network, at_s: float, *metrics: bytes, kind: str = "NDATA") -> list[tuple[Any, ...]]:
+    """The timeline of a punctual message from a node with a correct clock."""
+    return timeline(received(network, kind, *metrics, sent_s=at_s, arrival_s=at_s))
+
+
+def born_with(entry: bytes) -> Network:
+    network = Network()
+    assert [item[0] for item in sent(network, 0, entry, kind="NBIRTH")] == [0]
+    return network
 
 
 @pytest.mark.parametrize("ahead_s", [0, -20, -3600, -1_700_000_000, 240, 3600])
-@pytest.mark.parametrize("wrong", ["both", "metric", "message", "frozen metric", "frozen both"])
-def test_no_clock_moves_a_change_or_a_death(ahead_s: int, wrong: str) -> None:
-    """Only a slow clock of the metric alone cannot be told from a gateway that forwards samples late."""
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_the_clock_of_a_node_moves_no_change_or_death(ahead_s: int, is_stopped: bool) -> None:
     network = Network()
-    keeps_own_time = wrong == "metric" and ahead_s in (-20, -3600)
     for kind, at_s in (("NBIRTH", 0), ("NDATA", 4), ("NDATA", 16), ("NDATA", 50), ("NDEATH", 52), ("NBIRTH", 62)):
-        wrong_s = ahead_s if "frozen" in wrong else at_s + ahead_s
-        entry, sent_s = flow(at_s if wrong == "message" else wrong_s), at_s if "metric" in wrong else wrong_s
-        times_s = stored_s(network, kind, entry, sent_s=sent_s, arrival_s=at_s)
-        if keeps_own_time and kind == "NDATA":
-            assert times_s[-1] == (max(0, wrong_s) if ahead_s == -20 else wrong_s)
-        else:
-            assert times_s == [at_s]
+        node_s = ahead_s if is_stopped else at_s + ahead_s
+        records = received(network, kind, flow(node_s, at_s), sent_s=node_s, arrival_s=at_s)
+        assert timeline(records) == [(at_s, "BadDeath" if kind == "NDEATH" else at_s)]
 
 
-def test_an_early_sample_does_not_shift_later_ones() -> None:
-    network = Network()
-    stored_s(network, "NBIRTH", flow(-9), sent_s=0, arrival_s=0)
-    for taken_s in range(-7, 20, 2):
-        times_s = stored_s(network, "NDATA", flow(taken_s), sent_s=taken_s + 8, arrival_s=taken_s + 8)
-        assert times_s == [max(0, taken_s)]
+@pytest.mark.parametrize("stamp_s", [-9, 20, 3600, 10**15, -1_700_000_000])
+def test_a_stopped_future_or_unset_timestamp_is_replaced_and_marked(stamp_s: int) -> None:
+    network = born_with(flow(-9, 0))
+    for at_s in (5, 10, 15, 16):
+        assert sent(network, at_s, flow(stamp_s, at_s)) == [(at_s, at_s, "misdated")]
+    assert sent(network, 30, flow(29, 1)) == [(29, 1)]
+
+
+def test_an_older_sample_keeps_its_time_and_does_not_become_current() -> None:
+    network = born_with(flow(0, 0))
+    assert sent(network, 6, flow(5, 5)) == [(5, 5)]
+    assert sent(network, 7, flow(2, 4)) == [(2, 4, "historical")]
+    assert sent(network, 10, flow(9, 7), flow(8, 6)) == [(9, 7), (8, 6, "historical")]
+    assert sent(network, 11, flow(3, properties=quality(0))) == [(3, "BadQuality", "historical")]
+    assert not alerts(network)
+    assert sent(network, 13, flow(9, 7)) == []
+
+
+@pytest.mark.parametrize("parts", [{}, {"historical": 1}])
+def test_samples_from_before_the_birth_keep_their_times(parts: dict[str, int]) -> None:
+    network, times_s = born_with(flow(0, 0)), (-40 * 86400, -299, -199, -19, -14, -9)
+    samples = (flow(at_s, at_s, **parts) for at_s in times_s)
+    assert sent(network, 1, *samples) == [(at_s, at_s, "historical") for at_s in times_s]
+    assert sent(network, 3, flow(2.9, 4)) == [(2.9, 4)]
+
+
+def test_a_sample_that_is_newer_than_the_value_of_the_birth_replaces_it() -> None:
+    network = born_with(flow(-600, 0))
+    records = received(network, "NDATA", flow(-19, 1), flow(-14, 2), sent_s=1, arrival_s=1)
+    assert timeline(records) == [(-19, 1), (-14, 2)]
+    assert [order_ms(record) for record in records] == [NOW_MS] * 2
+    for taken_s in range(2, 20, 2):
+        assert sent(network, taken_s + 8, flow(taken_s, 3)) == [(taken_s, 3)]
+    assert timeline(network.expire(NOW_MS + 60_000)) == [(0, 2, "historical")]
+    assert not network.is_holding
     assert not str(network.clocks)
 
 
-def test_samples_that_are_forwarded_late_keep_their_times_and_are_marked() -> None:
-    network, records = Network(), list[Record]()
-    stored_s(network, "NBIRTH", flow(-660), sent_s=0, arrival_s=0)
-    for at_s in (60, 120, 660, 720):
-        records += received(network, "NDATA", flow(at_s - 600), sent_s=at_s, arrival_s=at_s)
-    withdrawal, *samples = records
-    assert (withdrawal.timestamp_ms, shown([withdrawal])) == (NOW_MS, {"n:flow": "BadInvalidTimestamp"})
-    assert HISTORICAL in withdrawal.headers
-    assert [(record.timestamp_ms - NOW_MS) / 1000 for record in samples] == [-540, -480, 60, 120]
-    assert [(order_ms(record) - NOW_MS) / 1000 for record in samples] == [0, 0, 60, 120]
-    assert all(WRONG_CLOCK in record.headers for record in samples)
-    assert str(network.clocks) == "the clock of 'g/n:flow' is 10 min behind"
+def test_a_delayed_sample_does_not_erase_an_outage() -> None:
+    network = born_with(flow(-9, 0))
+    assert sent(network, 5, kind="NDEATH") == [(5, "BadDeath")]
+    assert sent(network, 12, flow(4, 1)) == [(4, 1)]
+    assert network.is_holding and timeline(network.release()) == [(12, 1, "historical")]
+
+
+def test_the_current_value_follows_a_metric_whose_clock_was_set_back() -> None:
+    network = born_with(flow(0, 0))
+    assert sent(network, 10, flow(-3590, 1)) == [(-3590, 1, "historical")]
+    assert sent(network, 20, flow(-3580, 2)) == [(-3580, 2, "misdated")]
+    assert str(network.clocks) == "the clock of 'g/n:flow' is 1 h behind"
+
+
+def test_a_better_measure_of_the_clock_does_not_swap_samples() -> None:
+    network = Network()
+    received(network, "NBIRTH", flow(0, 0), sent_s=0, arrival_s=1)
+    assert timeline(received(network, "NDATA", flow(4, 1), sent_s=5, arrival_s=6)) == [(5, 1)]
+    assert timeline(received(network, "NDATA", flow(4.5, 2), sent_s=7, arrival_s=7)) == [(5, 2)]
 
 
 @pytest.mark.parametrize("ahead_s", [0, -3600, 240])
 def test_buffered_delayed_and_historical_values_keep_their_times(ahead_s: int) -> None:
     network = Network()
     stored_s(network, "NBIRTH", flow(ahead_s - 900), sent_s=ahead_s, arrival_s=0)
-    entries = flow(ahead_s - 50, historical=1), *(flow(ahead_s + at_s) for at_s in (2, 2, 7))
+    entries = flow(ahead_s - 50, historical=1), *(flow(ahead_s + at_s, value) for value, at_s in enumerate((2, 2, 7)))
     assert stored_s(network, "NDATA", *entries, sent_s=ahead_s + 10, arrival_s=10) == [-50, 2, 2, 7]
     for at_s in (12, 20):
         assert stored_s(network, "NDATA", flow(ahead_s + at_s), sent_s=ahead_s + at_s, arrival_s=40) == [at_s]
@@ -274,18 +328,13 @@ def test_history_across_a_change_of_the_clock_is_a_dead_letter(before_s: int, af
     assert stored_s(network, "NDATA", flow(after_s + 390, historical=1), sent_s=after_s + 401, arrival_s=401) == [390]
 
 
-def test_history_without_a_known_time_is_not_good() -> None:
-    def result(entry: bytes) -> dict[str, Any]:
-        return shown(received(network, "NDATA", entry, sent_s=30, arrival_s=30))
-
+def test_history_needs_a_usable_time_and_shares_the_doubt_about_its_clock() -> None:
     network = after_outage(0, 0)
-    assert result(flow(-60, historical=1)) == {"n:flow": (1, "UncertainTime")}
-    assert "missing" in result(metric(1.0, name="flow", historical=1))[DEAD_LETTER]
-    assert "future" in result(flow(40, historical=1))[DEAD_LETTER]
-    assert result(flow(-600)) == {"n:flow": 1}
-    assert "offset is unknown" in result(flow(-610, historical=1))[DEAD_LETTER]
-    network = Network(network.inventory, NOW_MS)
-    assert "offset is unknown" in result(flow(10, historical=1))[DEAD_LETTER]
+    for entry in (metric(1.0, name="flow", historical=1), flow(40, historical=1)):
+        ((_, reason),) = sent(network, 30, entry)
+        assert "missing, in the future" in reason
+    assert sent(network, 31, flow(271)) == [(31, 1, "misdated")]
+    assert sent(network, 32, flow(10, historical=1)) == [(10, 1, "historical", "misdated")]
 
 
 @pytest.mark.parametrize("births", [[], [0], [0, 0]])
@@ -319,7 +368,7 @@ def test_a_new_birth_ends_what_it_does_not_repeat(network: Network) -> None:
 
 def test_a_gap_makes_values_uncertain_until_a_birth(network: Network) -> None:
     for sequence in (*range(2, 256), 0, 1):
-        assert send(network, "NDATA", "n", sequence, metric(1.0, alias=1)) == {"n:load": 1}
+        assert send(network, "NDATA", "n", sequence, metric(sequence, alias=1)) == {"n:load": sequence}
     gap = "UncertainSequenceGap"
     records = network.receive(message("NDATA", "n", 3, metric(2.0, alias=1), at_ms=NOW_MS + 9000))
     assert shown(records) == {"n:load": (2, gap), "n/d:level": (5, gap)}
@@ -386,6 +435,38 @@ def test_held_messages_are_stored_as_uncertain_if_the_missing_one_does_not_come(
     assert not network.held_count
 
 
+@pytest.mark.parametrize("reorder_ms", [0, 2000])
+def test_a_message_after_the_timeout_is_stored_at_its_own_time(reorder_ms: int) -> None:
+    network, messages, gap = Network(reorder_ms=reorder_ms), session_messages(11), "UncertainSequenceGap"
+    for item in (*messages[:2], *messages[3:9]):
+        network.receive(item)
+        network.expire(item.timestamp_ms)
+    late = messages[2]._replace(timestamp_ms=NOW_MS + 8500)
+    assert timeline(network.receive(late)) == [(2, (2, gap), "historical")]
+    assert timeline(network.receive(messages[9])) == [(9, (9, gap))]
+    assert "messages were lost" in alerts(network)["g/n"]
+
+
+def test_a_late_message_does_not_use_the_aliases_of_a_later_birth(network: Network) -> None:
+    send(network, "DBIRTH", "n/d", 3, metric(1.0, name="other", alias=2), at_s=5)
+    assert list(send(network, "DDATA", "n/d", 2, metric(9.0, alias=2), at_s=4)) == [DEAD_LETTER]
+    assert send(network, "DDATA", "n/d", 4, metric(2.0, alias=2), at_s=6) == {"n/d:other": (2, "UncertainSequenceGap")}
+
+
+def test_a_missing_number_with_a_later_timestamp_is_of_another_session(network: Network) -> None:
+    send(network, "NDATA", "n", 3, metric(2.0, alias=1), at_s=5)
+    assert send(network, "NDATA", "n", 2, metric(3.0, alias=1), at_s=9)["n:load"] == "BadNoBirth"
+    assert "has gone from 3 to 2 without a birth" in alerts(network)["g/n"]
+
+
+def test_the_status_names_a_number_that_is_repeated_with_other_content(network: Network) -> None:
+    send(network, "NDATA", "n", 1, metric(2.0, alias=1), at_s=1)
+    assert "two different messages with the sequence number 1" in alerts(network)["g/n"]
+    send(network, "NBIRTH", "n", 0, at_s=2)
+    send(network, "DBIRTH", "n/d", 1, at_s=2)
+    assert not alerts(network)
+
+
 def test_the_numbers_of_a_session_whose_birth_is_lost_do_not_continue_the_previous_one() -> None:
     network = Network(reorder_ms=2000)
     levels(network, session_messages(4), 4)
@@ -425,14 +506,6 @@ def test_a_shared_alias_and_a_retained_birth_are_not_trusted(network: Network) -
     retained = message("NBIRTH", "m", 0, metric(1.0, name="a"), at_ms=NOW_MS)._replace(headers=(RETAINED,))
     assert list(shown(network.receive(retained))) == [DEAD_LETTER]
     assert send(network, "NCMD", "n", None, metric(1.0, name="a")) == {}
-
-
-def test_only_historical_values_go_back_in_time(network: Network) -> None:
-    data = metric(alias=2, int=3, time=NOW_MS - 9000, historical=1), metric(alias=2, int=4, time=NOW_MS - 5000)
-    old, slow = network.receive(message("DDATA", "n/d", 2, *data, at_ms=NOW_MS + 1000))
-    assert (old.timestamp_ms, HISTORICAL in old.headers) == (NOW_MS - 9000, True)
-    assert (slow.timestamp_ms, HISTORICAL in slow.headers) == (NOW_MS + 1000, False)
-    assert list(send(network, "DDATA", "n/d", 3, metric(alias=2, int=3, time=5, historical=1))) == [DEAD_LETTER]
 
 
 def test_limits_make_dead_letters(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:

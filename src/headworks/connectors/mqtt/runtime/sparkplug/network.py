@@ -8,6 +8,7 @@ with a value that cannot be attributed is also a dead letter.
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from math import inf
 from typing import Literal
 
 from headworks.connectors.mqtt.declaration import SPARKPLUG_ROOT
@@ -26,23 +27,25 @@ from headworks.connectors.mqtt.runtime.sparkplug.signals import (
     GOOD,
     NULL,
     SEQUENCE_GAP,
-    UNCERTAIN_TIME,
+    Sample,
     Signal,
     status_of,
 )
 from headworks.foundation.sizes import first_few
 from headworks.model.signals.device_readings import DeviceFault
 from headworks.model.signals.device_values import example
-from headworks.records.event_order import RETAINED, WRONG_CLOCK
+from headworks.records.event_order import RETAINED
 from headworks.stage.live_source import MALFORMED, malformed
-from headworks.stage.signals.clock_offsets import OFFSET_MS_MAX, ClockOffsets
-from headworks.stage.signals.sender_clock import SenderClock
+from headworks.stage.signals.clock_offsets import ClockOffsets
+from headworks.stage.signals.late_records import LateSeries
+from headworks.stage.signals.sender_clock import JITTER_MS_MAX, SenderClock
 from headworks.streams.log.record_batch import Record
 
 SIGNALS_MAX, DEVICES_MAX = 100_000, 10_000  # of one stage; nodes count as devices
 NAME_BYTES_MAX, PATH_BYTES_MAX, UNIT_CHARS_MAX = 500, 400, 50
 DEVICE_BIRTH_MS = 10_000  # after the birth of its node, in which a device's values may be repeated
 FORGOTTEN_MS = 7 * 86_400_000  # after which a device that is not alive counts as removed
+_CLOCK_MS_MAX = 10**14  # in the year 5138
 _LEVELS = {"NBIRTH": 4, "NDATA": 4, "NDEATH": 4, "DBIRTH": 5, "DDATA": 5, "DDEATH": 5}  # of the topics
 _CONTROLS = ("Node Control/", "Device Control/")
 _SESSION_METRIC = "bdSeq"
@@ -61,6 +64,7 @@ class Device:
     aliases: dict[int, str] = field(default_factory=dict)  # empty if two metrics share it
     failed: dict[str, str] = field(default_factory=dict)  # the statuses of the signals that it has rated bad
     needs_birth: bool = False  # it has sent a value that its birth does not explain
+    certified_ms: int = 0  # the timestamp of its last birth or death certificate, on the node's clock
 
 
 @dataclass
@@ -74,6 +78,8 @@ class Node:
     replaced_session: int | None = None  # an earlier one whose will is outstanding
     sequence: int | None = None
     has_gap: bool = False
+    birth_doubt: str = ""  # the reason why its births no longer count
+    is_replaying: bool = False  # the message that is being applied is a late one
     heard_ms: int = 0  # its last message
     clock: SenderClock = field(default_factory=SenderClock)
     presumed_dead_ms: int = 0  # the arrival of a will of an unknown session, if no message has followed
@@ -82,6 +88,7 @@ class Node:
     def end_session(self) -> None:
         self.session = self.replaced_session = self.sequence = None
         self.has_gap, self.presumed_dead_ms, self.suspended = False, 0, []
+        self.birth_doubt = ""
 
     @property
     def is_dead(self) -> bool:
@@ -102,6 +109,8 @@ class Network:
         self.held_count = 0  # the messages that wait for earlier ones
         self.nodes = dict[str, Node]()
         self.clocks = ClockOffsets(None)
+        self._late_series = LateSeries()
+        self._unsettled = dict[str, Signal]()  # by key, those with replacements
         self.incidents = dict[str, str]()  # by node, until they are reported
         self._signal_count = self._device_count = 0
         for path, since_ms in (known or {}).items():
@@ -111,6 +120,11 @@ class Network:
     def inventory(self) -> dict[str, int]:
         """By path, the time since which a node or device is not alive, or 0."""
         return {item.path: 0 if item.state == "alive" else item.since_ms for item in self._devices()}
+
+    @property
+    def is_holding(self) -> bool:
+        """Whether `release` may have records."""
+        return bool(self.held_count or self._unsettled)
 
     def receive(self, message: Record) -> list[Record]:
         """The records of an MQTT message. Commands, and the states of other hosts, have none."""
@@ -130,12 +144,12 @@ class Network:
         return self._apply_all(node, node.order.add(_decoded(message, kind, device.path)), held_before)
 
     def release(self) -> list[Record]:
-        """Apply the held messages without waiting for the missing ones."""
+        """Stop waiting for missing messages and delayed samples."""
         records = list[Record]()
         for node in self.nodes.values():
             held_before = len(node.order.held)
             records += self._apply_all(node, node.order.end_session(), held_before)
-        return records
+        return records + self._settle(inf)
 
     def disconnect(self, at_ms: int) -> list[Record]:
         """The connection has ended, and births may be missed."""
@@ -165,7 +179,7 @@ class Network:
                     self._device_count -= 1
             if not node.devices:
                 del self.nodes[node.path]
-        return records
+        return records + self._settle(now_ms)
 
     def faults(self, remedy: str) -> dict[str, DeviceFault]:
         """By path. While a node has failed, its devices raise no new alerts."""
@@ -184,6 +198,11 @@ class Network:
                     faults[device.path] = DeviceFault(reason, is_confirmed=is_own and device.state != "awaited")
         return faults
 
+    def _settle(self, now_ms: float) -> list[Record]:
+        records = [record for signal in self._unsettled.values() for record in signal.take_replacements(now_ms)]
+        self._unsettled = {key: signal for key, signal in self._unsettled.items() if signal.replacements}
+        return records
+
     def _devices(self) -> Iterator[Device]:
         return (device for node in self.nodes.values() for device in node.devices.values())
 
@@ -201,13 +220,18 @@ class Network:
     def _apply_all(self, node: Node, messages: list[NodeMessage], held_before: int) -> list[Record]:
         self.held_count += len(node.order.held) - held_before
         records = list[Record]()
-        for received, kind, path, payload, problem in messages:
+        for received, kind, path, payload, problem, is_late in messages:
             problems, arrival_ms = [problem] if problem else [], received.timestamp_ms
+            node.is_replaying = is_late
             if payload is None and kind != "NDEATH":
-                records += self._miss(node, arrival_ms, may_be_birth=kind.endswith("BIRTH"))
+                doubt = "a birth certificate cannot be decoded" if kind.endswith("BIRTH") else ""
+                records += self._miss(node, arrival_ms, doubt)
+            elif payload and is_late:
+                records += self._apply_late(kind, node.devices[path], payload, arrival_ms, problems)
             else:
                 records += self._apply(kind, node.devices[path], payload or Payload(None, []), arrival_ms, problems)
-            node.heard_ms = arrival_ms
+            if not is_late:
+                node.heard_ms = arrival_ms
             if problems:
                 records.append(_dead_letter(received, problems))
         return records
@@ -226,16 +250,35 @@ class Network:
         shows_clock = kind == "NBIRTH" or not payload.has_history
         node.clock.observe(payload.time_ms if shows_clock else None, now_ms, is_birth=kind == "NBIRTH")
         if shows_clock and payload.time_ms:
-            self.clocks.observe(node.path, payload.time_ms, now_ms)
+            self.clocks.observe(node.path, _printable(payload.time_ms), now_ms)
         if step_s := round(node.clock.backdated_ms / 1000):
             self.incidents[node.path] = (
                 f"the clock of {example(node.path)} seems to have been set back by {step_s} s, so its latest changes "
                 "were stored that much too early; further times are corrected"
             )
+        return records + self._apply_content(kind, device, payload, now_ms, problems)
+
+    def _apply_late(
+        self, kind: str, device: Device, payload: Payload, now_ms: int, problems: list[str]
+    ) -> list[Record]:
+        """It measures neither the sequence nor the clock."""
+        node, sent_ms = self.nodes[_node_path(device.path)], payload.time_ms or 0
+        if sent_ms < device.certified_ms or node.birth_doubt or node.presumed_dead_ms:
+            problems.append("it has arrived after a later birth or death")
+            return []
+        node.clock.sent_ms = min(node.clock.translate(sent_ms), now_ms)
+        return self._apply_content(kind, device, payload, now_ms, problems)
+
+    def _apply_content(
+        self, kind: str, device: Device, payload: Payload, now_ms: int, problems: list[str]
+    ) -> list[Record]:
+        node, records = self.nodes[_node_path(device.path)], list[Record]()
+        if not kind.endswith("DATA"):
+            device.certified_ms = payload.time_ms or 0
         if kind == "DDEATH":
-            return records + self._end(device, "dead", _DEAD, now_ms)
+            return self._end(device, "dead", _DEAD, now_ms)
         if kind.endswith("BIRTH"):
-            return records + self._birth(node, device, payload.metrics, now_ms, problems)
+            return self._birth(node, device, payload.metrics, now_ms, problems)
         if device.state in ("dead", "awaited"):
             records += self._end(device, "unborn", _NO_BIRTH, now_ms)
         for metric in payload.metrics:
@@ -272,13 +315,21 @@ class Network:
             own.state = "unborn"
         if previous is None or sequence == (previous + 1) % 256:
             return []
-        return self._miss(node, now_ms, may_be_birth=sequence is None or 0 < sequence <= previous)
+        doubt = ""
+        if sequence is None:
+            doubt = "a message has no sequence number"
+        elif sequence == previous:
+            doubt = f"it has sent two different messages with the sequence number {sequence}"
+        elif 0 < sequence < previous:
+            doubt = f"its sequence number has gone from {previous} to {sequence} without a birth"
+        return self._miss(node, now_ms, doubt)
 
-    def _miss(self, node: Node, now_ms: int, *, may_be_birth: bool) -> list[Record]:
+    def _miss(self, node: Node, now_ms: int, birth_doubt: str) -> list[Record]:
         """A lost change may have followed the last message at once."""
         node.has_gap, node.suspended = True, []
         lost_ms = min(now_ms, node.heard_ms + 1)
-        if may_be_birth:
+        if birth_doubt:
+            node.birth_doubt = birth_doubt
             alive = [device for device in node.devices.values() if device.state != "dead"]
             return [record for device in alive for record in self._end(device, "unborn", _NO_BIRTH, lost_ms)]
         signals = (signal for device in node.devices.values() for signal in device.signals.values())
@@ -361,7 +412,6 @@ class Network:
     def _reading(
         self, node: Node, device: Device, signal: Signal, leaf: Leaf, now_ms: int, *, is_birth: bool
     ) -> list[Record]:
-        """The value of a birth may be of any age, so it counts from its message."""
         signal.data_type = leaf.data_type or signal.data_type
         signal.unit = leaf.unit[:UNIT_CHARS_MAX] or ("" if is_birth else signal.unit)
         if not signal.data_type and needs_type(leaf.raw):
@@ -369,32 +419,45 @@ class Network:
             raise Malformed("no birth has declared its type")
         value = value_of(leaf.raw, signal.data_type)
         status = status_of(leaf, value)
-        time_ms = node.clock.sent_ms
-        has_wrong_clock = False
+        is_doubted = node.has_gap and status == GOOD
+        sample = Sample(value, SEQUENCE_GAP if is_doubted else status, leaf.time_ms or 0, now_ms)
         if leaf.is_historical:
-            time_ms = signal.historical_time(leaf.time_ms, node.clock, now_ms)
-            if status == GOOD and time_ms < node.clock.measured_ms:
-                status = UNCERTAIN_TIME
-            if not signal.status or time_ms <= signal.time_ms:
-                # Without a current record, the history would keep this value for ever.
-                ended = [] if signal.status else [signal.changed(None, NULL, node.clock.sent_ms, now_ms)]
-                return [*ended, signal.historical(value, status, time_ms, now_ms, leaf.time_ms or 0)]
-        elif not is_birth:
-            time_ms = signal.time_of_change(leaf.time_ms, node.clock)
-            if self.clocks.is_news(time_ms, node.clock.sent_ms):
-                has_wrong_clock = self.clocks.observe(f"{signal.device}:{signal.name}", time_ms, node.clock.sent_ms)
-                signal.has_own_clock |= has_wrong_clock
-        device.failed.pop(signal.name, None)
-        if status.startswith("Bad") and status != NULL:
-            device.failed[signal.name] = status
-        if node.has_gap and status == GOOD:
-            status = SEQUENCE_GAP
-        if leaf.is_historical:
-            return [signal.historical(value, status, time_ms, now_ms, leaf.time_ms or 0)]
-        if signal.time_ms - time_ms > OFFSET_MS_MAX and time_ms < node.clock.sent_ms:
-            return signal.overtaken(value, status, time_ms, now_ms, leaf.time_ms)
-        record = signal.changed(value, status, time_ms, now_ms, leaf.time_ms)
-        return [record._replace(headers=(*record.headers, WRONG_CLOCK)) if has_wrong_clock else record]
+            records = signal.historical(sample, node.clock)
+        elif is_birth:
+            records = [signal.born(sample, node.clock)]
+        else:
+            records = self._change(node, signal, sample)
+        if signal.status == sample.status:
+            device.failed.pop(signal.name, None)
+            if status.startswith("Bad") and status != NULL:
+                device.failed[signal.name] = status
+        return records
+
+    def _change(self, node: Node, signal: Signal, sample: Sample) -> list[Record]:
+        """A sample without a usable timestamp has the time of its message."""
+        if signal.is_repeat(sample):
+            return []
+        sent_ms, own_ms = node.clock.sent_ms, signal.own_time(sample, node.clock)
+        time_ms = sent_ms if own_ms is None else own_ms
+        stamped_ms = node.clock.translate(sample.source_ms) if sample.source_ms else sent_ms
+        is_misdated = abs(time_ms - stamped_ms) > JITTER_MS_MAX
+        if self.clocks.is_news(stamped_ms, sent_ms):
+            is_misdated |= self.clocks.observe(signal.key, _printable(stamped_ms), sent_ms)
+        follows = not node.is_replaying if own_ms is None else signal.is_followed_by(sample)
+        if not follows and time_ms < signal.time_ms:
+            if not self._late_series.is_set_back(signal.record_of(sample, time_ms), signal.time_ms, sent_ms):
+                return [signal.earlier(sample, time_ms, is_misdated=is_misdated)]
+            is_misdated = True
+        if self._late_series:
+            self._late_series.end(signal.key.encode())
+        if own_ms is None:
+            time_ms = max(time_ms, signal.time_ms)
+        else:
+            signal.taken_ms, signal.sent_ms = own_ms, sent_ms
+        record = signal.current(sample, time_ms, is_misdated=is_misdated)
+        if signal.replacements:
+            self._unsettled[signal.key] = signal
+        return [record]
 
 
 def _decoded(received: Record, kind: str, path: str) -> NodeMessage:
@@ -427,6 +490,11 @@ def _revived(node: Node, now_ms: int) -> list[Record]:
     return records
 
 
+def _printable(time_ms: int) -> int:
+    """A timestamp has 64 bits, but the warning about its clock must show it as a date."""
+    return min(max(0, time_ms), _CLOCK_MS_MAX)
+
+
 def _node_path(path: str) -> str:
     return "/".join(path.split("/")[:2])
 
@@ -441,6 +509,8 @@ def _ended(signals: Iterable[Signal], status: str, at_ms: int) -> list[Record]:
 
 
 def _problem(node: Node, device: Device, remedy: str) -> str:
+    if device.state != "alive" and node.birth_doubt:
+        return f"{node.birth_doubt}, so its aliases may have changed and it needs a new birth{remedy}"
     if device.state != "alive":
         return f"its birth certificate has not arrived{remedy}"
     if node.has_gap:

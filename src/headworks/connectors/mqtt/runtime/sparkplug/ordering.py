@@ -2,7 +2,8 @@
 
 MQTT keeps the order only within a topic, so a clustered broker may swap the messages of a node. The specification (3.0,
 chapter 5) therefore lets a host wait for a missing number until its reorder timeout. After that, the held messages are
-passed on with their gap, and `network.py` treats it as a loss.
+passed on with their gap, and `network.py` treats it as a loss. If the missing message still arrives, it is passed on as
+a late one.
 """
 
 from collections import deque
@@ -24,6 +25,7 @@ class NodeMessage(NamedTuple):
     path: str
     payload: Payload | None
     problem: str = ""
+    is_late: bool = False  # later messages have been passed on without it
 
     @property
     def sequence(self) -> int | None:
@@ -43,16 +45,23 @@ class ReorderBuffer:
         self._timeout_ms = timeout_ms
         self._expected: int | None = None  # None until the session has a message
         self._recent = deque[int](maxlen=RECENT_MAX)  # the hashes of the session's messages
+        self._missing = dict[int, tuple[int, int]]()  # by number, the timestamps of the messages around its gap
         self._born_ms = 0
         self._sent_ms = 0  # of the last message that was passed on
 
     def add(self, message: NodeMessage) -> list[NodeMessage]:
         """Take the node's next message."""
         sequence = message.sequence
-        if not self._timeout_ms:
-            return [message]
         if message.kind == "NDEATH":
             return [*self.end_session(), message]
+        if self._missing and self._fills_gap(message):
+            del self._missing[sequence or 0]
+            self._recent.append(_fingerprint(message))
+            return [message._replace(is_late=True)]
+        if not self._timeout_ms:
+            if message.kind == "NBIRTH":
+                self.end_session()
+            return [self._passed(message)]
         if message.kind == "NBIRTH" and message.payload:
             return self._begin_session(message)
         if sequence is None:
@@ -81,6 +90,7 @@ class ReorderBuffer:
         released = self.release()
         self._expected = None
         self._recent.clear()
+        self._missing.clear()
         return released
 
     def _begin_session(self, birth: NodeMessage) -> list[NodeMessage]:
@@ -95,6 +105,13 @@ class ReorderBuffer:
         self._recent.extend(map(_fingerprint, (birth, *early)))
         self.held = early
         return [*of_previous_session, self._passed(birth), *self._take_consecutive()]
+
+    def _fills_gap(self, message: NodeMessage) -> bool:
+        """The number alone may also be that of another session, so the timestamp must fit too."""
+        if message.kind == "NBIRTH" or message.sequence is None or message.sequence not in self._missing:
+            return False
+        first_ms, last_ms = self._missing[message.sequence]
+        return 0 < first_ms < last_ms and first_ms <= message.sent_ms <= last_ms
 
     def _has_overtaken(self, message: NodeMessage, birth: NodeMessage) -> bool:
         """Each session has its own aliases, so only a clock that advances may assign a message to a later birth."""
@@ -114,6 +131,9 @@ class ReorderBuffer:
         return passed
 
     def _passed(self, message: NodeMessage) -> NodeMessage:
+        if self._expected is not None and message.sequence not in (None, self._expected):
+            skipped = range(self._expected, self._expected + _distance(self._expected, message))
+            self._missing.update((number % NUMBERS, (self._sent_ms, message.sent_ms)) for number in skipped)
         self._expected = ((message.sequence or 0) + 1) % NUMBERS
         self._sent_ms = message.sent_ms
         return message

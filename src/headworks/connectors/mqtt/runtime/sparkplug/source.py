@@ -168,8 +168,8 @@ class SparkplugSource(LiveSource):
 
     @property
     def _must_release(self) -> bool:
-        """Whether the stage stops while messages wait for a missing one."""
-        return self._stopping.is_set() and self._listener is not None and self._listener.network.held_count > 0
+        """Whether the stage stops while records wait for a missing message or a delayed sample."""
+        return self._stopping.is_set() and self._listener is not None and self._listener.network.is_holding
 
     def batch_due_at(self) -> float:
         return inf if self._must_release else super().batch_due_at()
