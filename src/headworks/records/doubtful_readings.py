@@ -20,10 +20,12 @@ from headworks.model.signals.validity import (
     QUALITY,
     QUALITY_HEADER,
     RATED_HEADER,
+    SCOPE_HEADER,
     UNCERTAIN_HEADER,
     Quality,
     Rating,
     declared_quality,
+    has_measurement,
     invalid_fields,
     invalid_header,
     is_outage_marker,
@@ -37,6 +39,7 @@ from headworks.streams.log.record_columns import RecordColumns
 lazy from headworks.records.result_fields import ProgramFields
 
 PARTIAL = PARTIAL_HEADER, b"1"
+SCOPED = SCOPE_HEADER, b"sent"
 _RATING_HEADERS = frozenset({QUALITY_HEADER, INVALID_HEADER, UNCERTAIN_HEADER, RATED_HEADER})
 _METADATA = frozenset({QUALITY, "arrival_time", "source_time"})
 _OTHER_THAN_GOOD = rb'"(?<="[qQ].{7})\s*:\s*(?:"(?![Gg]ood)|[-\df])'
@@ -62,7 +65,7 @@ def rating_of(record: Record) -> Rating:
         invalid += nulls if record.key and len(nulls) == len(fields) else ()
     elif declared == "bad" and nulls:  # a poll or a subscription; any other stage would have set `QUALITY_HEADER`
         declared = None
-        invalid += nulls
+        invalid += () if SCOPE_HEADER in headers else nulls
     quality = worst(quality_named(declared), inherited_quality(record.headers))
     return Rating(quality, frozenset(map(str.casefold, invalid)), frozenset(map(str.casefold, uncertain)))
 
@@ -108,15 +111,27 @@ def poll_headers(quality: Quality, invalid: Collection[str], uncertain: Collecti
 
 
 def with_nulls_marked(messages: Sequence[Record]) -> Sequence[Record]:
-    """List the nulls that devices have sent, which a column cannot tell from missing fields."""
-    if b"null" not in b"\0".join(filter(None, RecordColumns.of(messages).values)):
+    """List the nulls that devices have sent, which a column cannot tell from missing fields, and scope bad messages."""
+    if not _may_need_marks(b"\0".join(filter(None, RecordColumns.of(messages).values))):
         return messages
-    return [_with_nulls_marked(message) if b"null" in (message.value or b"") else message for message in messages]
+    return [_with_nulls_marked(message) if _may_need_marks(message.value or b"") else message for message in messages]
+
+
+def _may_need_marks(values: bytes) -> bool:
+    return b"null" in values or _may_be_rated_down(values)
 
 
 def _with_nulls_marked(message: Record) -> Record:
-    nulls = _nulls_in(decode_fields(message.value) or {})
-    return _with_headers(message, {INVALID_HEADER: invalid_header(nulls)}) if nulls else message
+    fields = decode_fields(message.value) or {}
+    if quality_named(declared_quality(fields)) == "bad":
+        message = with_scope(message, is_scoped=has_measurement(fields))
+    return rated_at_most("good", message, _nulls_in(fields))
+
+
+def with_scope(record: Record, *, is_scoped: bool) -> Record:
+    """A bad record that concerns only the fields that were sent, or else all signals of its device."""
+    others = tuple(header for header in record.headers if header not in (PARTIAL, SCOPED))
+    return record._replace(headers=(*others, PARTIAL, SCOPED) if is_scoped else others)
 
 
 def with_doubt_of(
@@ -144,16 +159,25 @@ def with_doubt_of(
     quality: Quality = "bad" if is_void else worst(rating.quality, "uncertain" if rating.uncertain else "good")
     if is_rated(declared, source.headers):
         result = _with_headers(result, {RATED_HEADER: quality_text(declared)})
-    if quality == "bad" or has_own_list:
+    is_scoped = quality == "bad" and SCOPED in source.headers
+    if is_scoped:
+        result = with_scope(result, is_scoped=not _has_lost_numbers(given, fields, names))
+    if has_own_list or (quality == "bad" and not is_scoped):
         return rated_at_most(quality, result)
     nulls = [name for name in _nulls_in(fields) if name.casefold() in whole.invalid]
     if has_marker or rating.invalid:
         unsent = given.keys() - (decode_fields(without_missing(source).value) or {}).keys()
         nulls = [name for name in _nulls_in(fields) if name not in unsent]
-    if rater is None:
+    if rater is None or is_scoped:
         return rated_at_most(quality, result, nulls)
     markers = {name.casefold() for name, value in given.items() if has_marker and is_outage_marker(value)}
     return _with_rated_values(result, source, whole._replace(invalid=whole.invalid | markers), rater, nulls)
+
+
+def _has_lost_numbers(given: Mapping[str, Any], fields: Mapping[str, Any], names: Collection[str] | None) -> bool:
+    """Whether a result has none of the numbers that were read, so that its nulls may stand for them."""
+    read = {name: value for name, value in given.items() if names is None or name.casefold() in names}
+    return has_measurement(read, counts_nulls=False) and not has_measurement(fields, counts_nulls=False)
 
 
 def _with_rated_values(

@@ -181,7 +181,7 @@ def _devices(table: DeviceTable, name: str, alerts: Mapping[str, Alert]) -> tupl
 
     def invalid(_: str) -> tuple[str, str]:
         return (
-            "has bad readings: its latest message is invalid",
+            "has bad readings: a current value is invalid",
             "check the sensor, or whether the device is offline (last will)",
         )
 

@@ -21,6 +21,7 @@ from headworks.model.signals.validity import (
     Quality,
     declared_quality,
     invalid_fields,
+    is_diagnostic,
     is_outage_marker,
     quality_named,
     quality_of_values,
@@ -29,10 +30,6 @@ from headworks.values.types import Scalar
 
 READINGS_MAX, SHAPES_MAX, DEPTH_MAX, TEXT_CHARS_MAX = 1000, 32, 5, 200  # of one device
 _METADATA = frozenset({*QUALITY_NAMES, "arrival_time", "source_time", INVALID_HEADER})
-# Fields about the device or the message, which a failed sensor keeps sending. In lower case.
-_DIAGNOSTICS = frozenset(
-    {"battery", "id", "last_seen", "linkquality", "rssi", "seq", "snr", "time", "timestamp", "ts", "unit", "uptime"}
-)
 _NUMBERS = frozenset({int, float})
 
 
@@ -84,7 +81,7 @@ def quality_of(value: bytes, numeric: Container[str] = (), labels: Container[str
     if declared == "bad" or _NUMBERS.issuperset(map(type, fields.values())):
         return declared
     values = dict(islice(_flattened(fields), READINGS_MAX))
-    readings = {name: item for name, item in values.items() if not (name in labels or _is_diagnostic(name))}
+    readings = {name: item for name, item in values.items() if not (name in labels or is_diagnostic(name))}
     if not readings:
         return "bad" if set(values.values()) == {None} else declared
     invalid = [name for name, item in readings.items() if _is_invalid(item, is_numeric=name in numeric)]
@@ -95,17 +92,28 @@ def quality_of(value: bytes, numeric: Container[str] = (), labels: Container[str
     return "bad" if failed and all(item is None or is_word(item) for item in readings.values()) else declared
 
 
-def failed_fields(values: Sequence[bytes], numeric: Container[str], labels: Container[str] = ()) -> list[str]:
-    """The numeric fields that a bad record has invalidated, and no later one has replaced. `values` are oldest first.
+def failed_fields(
+    records: Sequence[LatestRecord], numeric: Container[str], labels: Container[str] = ()
+) -> dict[str, tuple[Quality, LatestRecord]]:
+    """The fields whose latest reading is bad or uncertain, each with its record. `records` are oldest first.
 
     After `{"celsius": "ERR"}` and `{"door": "open"}`, that is still `celsius`.
     """
-    failed = dict[str, bool]()
-    for value in values:
-        is_bad = quality_of(value, numeric, labels) == "bad"
-        for name, item in islice(_flattened(_parsed(value).fields), READINGS_MAX):
-            failed[name] = is_bad and name in numeric and _is_invalid(item, is_numeric=True)
-    return [name for name, has_failed in failed.items() if has_failed]
+    failed = dict[str, tuple[Quality, LatestRecord]]()
+    for record in records:
+        of_record = quality_of(record.value, numeric, labels)
+        if of_record == "good" and not failed:
+            continue
+        fields, spelling, _ = _parsed(record.value)
+        values = dict(islice(_flattened(fields), READINGS_MAX))
+        of_values = quality_of_values({**values, QUALITY: spelling or ""})
+        for name, value in values.items():
+            quality = of_record if _is_invalid(value, is_numeric=name in numeric) else of_values
+            if quality == "good":
+                failed.pop(name, None)
+            elif not (name in labels or is_diagnostic(name)):
+                failed[name] = quality, record
+    return failed
 
 
 def readings_of(record: LatestRecord, header: DeviceUpdate, numeric: Container[str] = ()) -> Iterator[DeviceReading]:
@@ -129,10 +137,6 @@ def readings_of(record: LatestRecord, header: DeviceUpdate, numeric: Container[s
 
 def _is_invalid(value: Scalar, *, is_numeric: bool) -> bool:
     return value is None or is_outage_marker(value) or (is_numeric and is_word(value))
-
-
-def _is_diagnostic(path: str) -> bool:
-    return path.rpartition(".")[2].lower() in _DIAGNOSTICS
 
 
 class _Parsed(NamedTuple):

@@ -5,7 +5,7 @@ The first of these that applies is the state:
     disconnected   the stage is stopped or frozen, its connection is down, or the device does not respond to polls
     stale          the device is overdue by its interval or by a `silent_for` rule, or its value is unconfirmed or
                    superseded by input that waits to be read
-    bad            the latest record has bad or missing readings
+    bad            the latest record, or the current reading of any field, is invalid or uncertain
     good
 
 Times are on the monotonic clock, which stages share with the system process.
@@ -37,7 +37,7 @@ from headworks.model.signals.device_readings import (
     newest_records,
 )
 from headworks.model.signals.devices import DeviceState, Labels
-from headworks.model.signals.validity import ON_CHANGE, UNKNOWN, Quality, Timing
+from headworks.model.signals.validity import ON_CHANGE, UNKNOWN, Quality, Timing, worst
 from headworks.records.event_order import is_late
 from headworks.signals.intervals import (
     SCORE_MAX,
@@ -94,7 +94,7 @@ class StageDevices:
         # The stale devices that need an alert, and whether a message would have been read by now.
         self.overdue: dict[str, bool] = {}
         self.silent_together: set[str] = set()  # those of them since whose due time no device has sent anything
-        self.invalid: set[str] = set()  # the devices whose latest record is bad, unless the source reports them itself
+        self.invalid: set[str] = set()  # the devices whose `quality` is bad, unless the source reports them itself
         self.numeric: dict[str, frozenset[str]] = {}  # by device: the fields in which it has sent numbers
         self.lost_s = -inf  # see `SourceStatus.lost_s`, but of any run
         self.missing_since: TopicMark | None = None  # until the stage has restored the records of its earlier runs
@@ -202,14 +202,15 @@ class StageDevices:
         newest = reversed(self.latest)
         recent = list(takewhile(lambda item: item.number > self._rated_number and item.stored_s >= started_s, newest))
         invalid, shared = self.invalid & self.latest.by_key.keys(), dict[frozenset[str], frozenset[str]]()
+        suspects = dict[str, LatestRecord]()  # only these need a look at their other records
         for record in reversed(recent):
             self._learn_numeric(record, shared)
             if record.is_retained and not self.records(record.key)[-1].is_retained:
                 continue
-            if self.quality(record) == "bad":
+            if record.key in invalid or self._own_quality(record) == "bad":
                 invalid.add(record.key)
-            else:
-                invalid.discard(record.key)
+                suspects[record.key] = record
+        invalid -= {key for key, record in suspects.items() if self.quality(record) != "bad"}
         self.invalid = invalid
         if len(self.numeric) > len(self.latest.by_key):
             self.numeric = {key: fields for key, fields in self.numeric.items() if key in self.latest.by_key}
@@ -240,18 +241,39 @@ class StageDevices:
         self.find_overdue()
 
     def quality(self, record: LatestRecord) -> Quality:
-        """The quality of a device as of its newest record. A change of one field does not repair another."""
-        if (
-            self.settings.interval_s < 0
-            and len(self.latest.by_key.get(record.key, ())) > 1
-            and self._failed(record.key)
-        ):
-            return "bad"
+        """The quality of a device as of its newest record. A reading of one field does not repair another."""
+        own = self._own_quality(record)
+        if own == "bad" or len(self.latest.by_key.get(record.key, ())) < 2:
+            return own
+        return worst(own, *self._failed(record.key).values())
+
+    def _own_quality(self, record: LatestRecord) -> Quality:
         return quality_of(record.value, self.numeric.get(record.key, ()), self.settings.labels.fields)
 
-    def _failed(self, key: str) -> list[str]:
-        values = [record.value for record in self.records(key) if not record.is_retained]
-        return failed_fields(values, self.numeric.get(key, ()), self.settings.labels.fields)
+    def _failed(self, key: str) -> dict[str, Quality]:
+        """The fields whose current reading is bad or uncertain. An exhaustive source reports its own faults."""
+        if self.status.is_exhaustive:
+            return {}
+        records, numeric = [item for item in self.records(key) if not item.is_retained], self.numeric.get(key, ())
+        resumed_s = self.status.connected_s if key in self.invalid else -inf  # an outage ends no failure
+        failed = dict[str, Quality]()
+        for name, (quality, record) in failed_fields(records, numeric, self.settings.labels.fields).items():
+            silent_s = records[-1].stored_s - max(record.stored_s, resumed_s)
+            if silent_s <= self._failure_s(record, is_numeric=name in numeric):
+                failed[name] = quality
+        return failed
+
+    def _failure_s(self, record: LatestRecord, *, is_numeric: bool) -> float:
+        """How long a failed field counts while its device sends only others.
+
+        A field without numbers may be the status in a last will, which no message replaces, so it must be periodic.
+        """
+        if self.settings.interval_s < 0:
+            return inf if is_numeric else -inf
+        if own_s := usual_interval_s(record.cadence):
+            return self._tolerated_s(max(own_s, self.settings.interval_s))
+        interval_s = self._interval_s(self.records(record.key))
+        return max(DOUBTFUL_S, overdue_after_s(interval_s)) if is_numeric else -inf
 
     def collected_keys(self) -> set[str]:
         """The devices that the source still reads. It excludes those that were removed from its list."""
@@ -373,7 +395,7 @@ class StageDevices:
         if fault is not None:
             return DeviceHealth("bad", fault.reason, interval_s)
         if (quality := self.quality(records[-1])) != "good":
-            fields = f" of {first_few(failed)}" if (failed := self._failed(key)) else ""
+            fields = f" of {first_few(list(failed))}" if (failed := self._failed(key)) else ""
             return DeviceHealth("bad", f"the latest reading{fields} has {quality} quality", interval_s)
         return DeviceHealth("good", "", interval_s)
 

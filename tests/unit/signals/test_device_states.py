@@ -5,6 +5,7 @@ import json
 import math
 import random
 from collections import Counter
+from datetime import UTC
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +16,7 @@ from headworks.foundation.redact import Redactor
 from headworks.model.alarms.alerts import Alert, Problem
 from headworks.model.health.conditions import Condition, ConditionRegistry, Kind
 from headworks.model.signals.device_readings import BatchedUpdate, DeviceFault, SourceStatus, TopicMark
+from headworks.records.doubtful_readings import with_nulls_marked
 from headworks.records.event_order import RETAINED
 from headworks.signals.conditions import (
     LISTED_MAX,
@@ -30,6 +32,8 @@ from headworks.signals.search import Device, DeviceFilter, select, state_counts
 from headworks.signals.states import SILENT_SPREAD, SILENT_TOGETHER_MIN, StageDevices
 from headworks.signals.table import DeviceTable
 from headworks.stage.signals.feed import DeviceFeed
+from headworks.stage.transforms.fields import Interpreted
+from headworks.stage.transforms.transform import Unchanged
 from headworks.streams.log.record_batch import Record
 from headworks.values import Value
 from support.config import loaded_from
@@ -111,6 +115,85 @@ def test_a_change_of_another_field_does_not_repair_a_failed_sensor(tmp_path):
     plant.after(20, room={"celsius": 5.0, "door": "open"})
     plant.after(20, room={"door": "closed"})
     assert plant.states() == ["good"] and not plant.failures()
+
+
+class Meter(Plant):
+    """Its messages pass the rating of a live source."""
+
+    def __init__(self, directory: Path, keys: str = "device_interval: 5s", *, is_typed: bool = False) -> None:
+        super().__init__(directory, keys)
+        fields = {"kw": "float", "kwh": "float", "temp": "float", "quality": "quality"}
+        self.transform = Interpreted(fields, UTC, Unchanged(), reads_devices=True) if is_typed else Unchanged()
+
+    def send(self, gap_s: float, **message: Any) -> tuple[str, list[str]]:
+        self.now_s += gap_s
+        records = with_nulls_marked([Record(b"m", json.dumps(message).encode())])
+        self.feed.add(self.transform.apply("", 0, records).records)
+        self.report()
+        return self.states()[0], self.failures()
+
+
+HEALTHY, FAILED = ("good", []), ("bad", ["device:m"])
+
+
+@pytest.mark.parametrize("is_typed", [False, True])
+@pytest.mark.parametrize("keys", ["", "device_interval: 5s", "device_interval: changes"])
+@pytest.mark.parametrize(
+    ("failure", "expected"),
+    [
+        ({"kw": 999, "quality": "bad"}, FAILED),
+        ({"kw": None}, FAILED),
+        ({"kw": "E-17"}, FAILED),
+        ({"kw": 12, "quality": "uncertain"}, ("bad", [])),
+    ],
+)
+def test_a_device_is_bad_until_its_failed_field_is_valid_again(tmp_path, failure, expected, keys, is_typed):
+    meter = Meter(tmp_path, keys, is_typed=is_typed)
+    assert meter.send(4, kw=12, kwh=1) == meter.send(1, temp=20) == HEALTHY
+    for _ in range(8):
+        assert meter.send(4, kwh=2, **failure) == meter.send(1, temp=20) == expected
+    assert "kw" in meter.devices()[0].reason
+    assert meter.send(4, kw=12, kwh=3) == meter.send(1, temp=20) == HEALTHY
+
+
+@pytest.mark.parametrize(("keys", "count", "lasts_s"), [("device_interval: 5s", 8, 10), ("", 8, 10), ("", 1, 300)])
+def test_a_failed_field_stops_counting_once_it_is_overdue(tmp_path, keys, count, lasts_s):
+    meter = Meter(tmp_path, keys)
+    for _ in range(count):
+        meter.send(5, kw=999, quality="bad")
+    assert [meter.send(5, temp=20) for _ in range(70)] == [FAILED] * (lasts_s // 5) + [HEALTHY] * (70 - lasts_s // 5)
+
+
+def test_a_failed_field_still_counts_after_a_restart(tmp_path):
+    meter = Meter(tmp_path)
+    for _ in range(8):
+        meter.send(5, kw=999, quality="bad")
+    meter.now_s += 600
+    meter.start_stage()
+    assert [meter.send(5, temp=20) for _ in range(3)] == [FAILED, FAILED, HEALTHY]
+
+
+def test_a_failed_field_counts_between_its_rare_messages(tmp_path):
+    meter = Meter(tmp_path)
+    for _ in range(8):
+        states = [meter.send(0, kw=999, quality="bad"), *(meter.send(5, temp=20) for _ in range(12))]
+        assert states == [FAILED] * 13
+
+
+@pytest.mark.parametrize("keys", ["device_interval: 5s", "device_interval: changes"])
+def test_the_other_fields_of_a_last_will_end_with_the_next_message(tmp_path, keys):
+    meter = Meter(tmp_path, keys)
+    meter.send(5, kw=12)
+    assert meter.send(5, quality="bad", status="lost", online=False, ts=17) == FAILED
+    assert meter.send(5, kw=12) == HEALTHY
+
+
+def test_a_bad_message_leaves_the_current_values_of_other_fields(tmp_path):
+    meter = Meter(tmp_path, is_typed=True)
+    meter.send(4, kw=12)
+    meter.send(1, temp=-99, quality="bad")
+    readings = [(item.field, item.value, item.state) for item in meter.devices()[0].readings]
+    assert readings == [("kw", 12, "good"), ("temp", -99, "bad")]
 
 
 @pytest.mark.parametrize("clock_rate", [1, 0, 60], ids=["correct", "frozen", "racing"])

@@ -21,7 +21,7 @@ from headworks.historian.charts.extraction import Extract, Points, extract
 from headworks.historian.charts.request import RECORD_TIME, Selection
 from headworks.historian.charts.topic_scan import GROUP_RECORDS, SAMPLES
 from headworks.history.files.external_sort import regrouped
-from headworks.history.files.invalid_rows import has_invalid, has_quality, is_retained, is_void, trace_columns
+from headworks.history.files.invalid_rows import ends_all_signals, has_invalid, is_retained, is_void, trace_columns
 from headworks.history.files.row_groups import opened, row_groups, within
 from headworks.history.files.row_records import records_of
 from headworks.history.files.secret_numbers import without_numbers
@@ -155,7 +155,7 @@ class ArchiveScanner:
         for field in selection.fields:
             if (name := _column_for_path(rows.column_names, field)) is None or not rows[name].null_count:
                 continue
-            is_invalid = pc.or_(has_quality(rows, "bad"), has_invalid(rows, {name.lower()}))
+            is_invalid = pc.or_(ends_all_signals(rows), has_invalid(rows, {name.lower()}))
             invalid = rows.select(["key", "time"]).filter(pc.and_(is_invalid, rows[name].is_null()))
             times_ms = defaultdict[str, list[int]](list)
             for key, time_ms in zip(

@@ -19,6 +19,7 @@ from headworks.model.signals.validity import (
     QUALITY,
     QUALITY_HEADER,
     RATED_HEADER,
+    SCOPE_HEADER,
     UNCERTAIN_HEADER,
     Quality,
     invalid_fields,
@@ -40,6 +41,12 @@ def has_quality(rows: pa.Table, quality: Quality) -> pa.Array:
         return is_inherited
     spellings = [text for text in column.unique().to_pylist() if quality_named(text) == quality]
     return pc.or_(_is_one_of(column, spellings), is_inherited)
+
+
+def ends_all_signals(rows: pa.Table) -> pa.Array:
+    """Whether each row is bad, and also invalidates the fields that it lacks, as a last will does."""
+    is_bad = has_quality(rows, "bad")
+    return pc.and_not(is_bad, has_header(rows, SCOPE_HEADER)) if pc.any(is_bad).as_py() else is_bad
 
 
 def is_void(rows: pa.Table, null_marking_keys: pa.Array) -> pa.Array:

@@ -16,8 +16,8 @@ import pyarrow.compute as pc
 
 from headworks.history.files.file_names import DAY_MS
 from headworks.history.files.invalid_rows import (
+    ends_all_signals,
     has_invalid,
-    has_quality,
     is_retained,
     is_uncertain,
     is_void,
@@ -133,12 +133,11 @@ class HeldFields:
                 yield pa.table(columns | self._states(rows, columns))
 
     def _states(self, rows: pa.Table, columns: dict[str, pa.Array]) -> dict[str, pa.Array]:
-        """A bad record, such as a last will, also ends the fields that it lacks."""
-        is_bad, has_void_values = has_quality(rows, "bad"), is_void(rows, self._polled_keys)
+        ends_all, has_void_values = ends_all_signals(rows), is_void(rows, self._polled_keys)
         is_ignored, states = is_retained(rows), dict[str, pa.Array]()
         for name in self._signals:
             of_value = pc.if_else(has_void_values, _INVALID, pc.if_else(is_uncertain(rows, [name]), _UNCERTAIN, _GOOD))
-            of_null = pc.if_else(pc.or_(is_bad, has_invalid(rows, [name])), _INVALID, None)
+            of_null = pc.if_else(pc.or_(ends_all, has_invalid(rows, [name])), _INVALID, None)
             state = pc.if_else(columns[name].is_valid(), of_value, of_null)
             states[_state_column(name)] = pc.if_else(is_ignored, None, state)
         return states

@@ -26,8 +26,8 @@ from headworks.history.files.day_files import ORDER, day_numbers
 from headworks.history.files.external_sort import FAN_IN, merged_runs, regrouped, sorted_tables
 from headworks.history.files.file_names import DAY_MS
 from headworks.history.files.invalid_rows import (
+    ends_all_signals,
     has_invalid,
-    has_quality,
     is_retained,
     is_uncertain,
     is_void,
@@ -216,7 +216,7 @@ class Readings:
         for rows in regrouped(selected, CHUNK_BYTES):
             columns = {name: rows[name] for name in stored if name.lower() in used}
             columns |= {name: pa.nulls(len(rows)) for name in absent}
-            columns |= {_BAD: has_quality(rows, "bad"), _VOID: is_void(rows, self._null_marking_keys)}
+            columns |= {_BAD: ends_all_signals(rows), _VOID: is_void(rows, self._null_marking_keys)}
             for number, measure in enumerate(self._measures):
                 columns[_invalid_column(number)] = has_invalid(rows, self.measured[measure])
             if self._has_node_label:

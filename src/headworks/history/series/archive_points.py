@@ -10,6 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from headworks.history.files.invalid_rows import (
+    ends_all_signals,
     has_invalid,
     has_quality,
     is_retained,
@@ -89,9 +90,10 @@ class _Columns:
 
     def __init__(self, rows: pa.Table, series: pa.ChunkedArray, rules: Rules) -> None:
         self._rows, self._series, self._times = rows, series, rows["time"].cast(pa.int64())
-        self._is_bad = self._is_void = has_quality(rows, "bad")
-        self._has_bad = pc.any(self._is_bad).as_py()
+        self._ends_all = self._is_void = has_quality(rows, "bad")
+        self._has_bad = pc.any(self._ends_all).as_py()
         if self._has_bad:
+            self._ends_all = ends_all_signals(rows)
             self._is_void = is_void(rows, pa.array(rules.null_marking_keys, pa.string()))
 
     def points(self, field: str) -> Iterator[tuple[str, Points]]:
@@ -117,7 +119,7 @@ class _Columns:
             numbers = pc.if_else(pc.and_not(is_usable, self._is_void), numbers, nan)
         if numbers.null_count:
             has_field = pc.or_(has_field, has_invalid(self._rows, {name.lower()}))
-            is_kept = pc.or_(has_field, self._is_bad)
+            is_kept = pc.or_(has_field, self._ends_all)
             columns = series, times, has_field, uncertain
             series, times, has_field, uncertain = (item.filter(is_kept) for item in columns)
             numbers = numbers.filter(is_kept).fill_null(nan)
@@ -130,7 +132,7 @@ class _Columns:
             yield key, Points(times_ms[start:end], own, None, content, flags[start:end])
 
     def _objects(self, name: str, values: list[Any]) -> Iterator[tuple[str, Points]]:
-        masks = self._is_bad, self._is_void, has_invalid(self._rows, {name.lower()})
+        masks = self._ends_all, self._is_void, has_invalid(self._rows, {name.lower()})
         judged = list(map(_judged, values, *(mask.to_pylist() for mask in masks)))
         times_ms = array_of("q", self._times)
         flags = _flags(is_uncertain(self._rows, {name.lower()}))
@@ -145,12 +147,12 @@ def _flags(mask: pa.Array | pa.ChunkedArray) -> bytes:
     return array_of("B", mask.fill_null(False).cast(pa.uint8())).tobytes() if pc.any(mask).as_py() else b""
 
 
-def _judged(value: Any, is_bad: bool, is_void: bool, is_invalid: bool) -> Any:
+def _judged(value: Any, ends_all: bool, is_void: bool, is_invalid: bool) -> Any:
     if value is not None:
         return nan if is_void else value
     if is_invalid:
         return nan
-    return FOREIGN if is_bad else None
+    return FOREIGN if ends_all else None
 
 
 def stretches(series: pa.Array | pa.ChunkedArray) -> Iterator[tuple[str, int, int]]:

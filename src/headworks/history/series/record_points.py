@@ -18,7 +18,7 @@ from headworks.model.signals.validity import (
     quality_named,
     voids_values,
 )
-from headworks.records.doubtful_readings import has_doubt, inherited_quality, is_rated, rating_of
+from headworks.records.doubtful_readings import SCOPED, has_doubt, inherited_quality, is_rated, rating_of
 from headworks.records.event_order import RETAINED, WRONG_CLOCK
 from headworks.records.sql.rows import plain_value
 from headworks.records.typed_records import raw_types
@@ -122,10 +122,11 @@ def _judged(record: Fields, document: Any, value: Any, field: str, rules: Rules)
     own = declared_quality(document) if type(document) is dict else None
     inherited = inherited_quality(_headers(record))
     is_bad = "bad" in (quality_named(own), inherited)
+    ends_all = is_bad and SCOPED not in _headers(record)
     if value is MISSING:
-        return FOREIGN if is_bad else MISSING
+        return FOREIGN if ends_all else MISSING
     if value is None:
-        return nan if is_bad or _is_invalid_null(Record(*record), document, field) else MISSING
+        return nan if ends_all or _is_invalid_null(Record(*record), document, field) else MISSING
     if not is_bad:
         return value
     return nan if is_void(record, own, rules) else value

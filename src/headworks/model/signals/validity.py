@@ -22,6 +22,7 @@ INVALID_HEADER = "hw-invalid"  # lists the fields that are null because their va
 UNCERTAIN_HEADER = "hw-uncertain"  # likewise, the fields whose value is uncertain
 RATED_HEADER = "hw-rated"  # repeats a `quality` that does not apply to all fields, because those lists account for it
 PARTIAL_HEADER = "hw-partial"  # the other nulls stand for fields that the device's message lacked
+SCOPE_HEADER = "hw-scope"  # a bad record says nothing about the fields that it lacks, unlike a last will
 Quality = Literal["good", "uncertain", "bad"]
 SignalKind = Literal["sampled", "on_change", "unknown"]
 # What a source has received, after an outage, of the messages that it missed: none, all of them with their time of
@@ -47,6 +48,10 @@ _BAD = re.compile(BAD_PATTERN)
 _UNCERTAIN = re.compile(rf"\s*(?i:{_PREFIX}({_UNCERTAIN_WORDS})){_CAUSE}$")
 _CODE = re.compile(r"\s*(-?\d+(\.0+)?|0x[\da-f]+)\s*", re.ASCII | re.IGNORECASE)
 _QUALITY_CHARS_MAX = 200
+# Fields about the device or the message, which a failed sensor keeps sending. In lower case.
+_DIAGNOSTICS = frozenset(
+    {"battery", "id", "last_seen", "linkquality", "rssi", "seq", "snr", "time", "timestamp", "ts", "unit", "uptime"}
+)
 _Seconds = Annotated[float, msgspec.Meta(ge=0, le=1e10)]
 
 
@@ -140,6 +145,24 @@ def voids_values(quality: Any, *, marks_nulls: bool) -> bool:
 def is_outage_marker(value: Any) -> bool:
     """Whether a value stands for "no valid reading", such as Home Assistant's `unavailable`."""
     return type(value) is str and value.strip().lower() in OUTAGE_MARKERS
+
+
+def is_diagnostic(path: str) -> bool:
+    """Whether a field describes the device or the message, and is no reading."""
+    return path.rpartition(".")[2].lower() in _DIAGNOSTICS
+
+
+def has_measurement(fields: Mapping[str, Any], *, counts_nulls: bool = True) -> bool:
+    """Whether a record has a reading that is a number, or null in its place. A last will has at most a status."""
+    pending = list(fields.items())
+    for name, value in pending:  # which grows meanwhile
+        if name in QUALITY_NAMES or is_diagnostic(name):
+            continue
+        if type(value) in (int, float, Decimal) or (counts_nulls and value is None):
+            return True
+        if type(value) is dict:
+            pending += value.items()
+    return False
 
 
 def invalid_header(fields: Iterable[str]) -> str:

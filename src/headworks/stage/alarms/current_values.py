@@ -19,10 +19,12 @@ import msgspec
 from headworks.foundation.sizes import first_few
 from headworks.model.alarms.rules import RuleSpec
 from headworks.model.signals.current_values import PATH, KnownDevice, RuleStart
+from headworks.model.signals.validity import has_measurement
 from headworks.records.doubtful_readings import headers_of_poll
 from headworks.records.event_order import RETAINED, is_late, order_ms
 from headworks.records.frames import Frame
 from headworks.records.truncation import marker_indexes
+from headworks.records.typed_records import decode_fields
 from headworks.signals.readings import quality_of
 from headworks.stage.alarms.verdicts import Evaluator
 from headworks.stage.signals.device_time import arrival_ms_of
@@ -167,14 +169,22 @@ def with_other_shapes(subjects: Sequence[bytes], indexes: set[int]) -> set[int]:
 
 
 def invalidated(frame: Frame, subjects: Sequence[bytes], by: str) -> set[int]:
-    """The indexes of the records whose subject has since sent a bad record of another shape."""
+    """The indexes of the records whose subject has since sent a last will, or a bad record of the same fields."""
 
     def find() -> set[int]:
         newest = _newest_indexes(subjects)
         older = [index for index, subject in enumerate(subjects) if newest[subject] != index]
-        return {index for index in older if quality_of(frame.values[newest[subjects[index]]] or b"") == "bad"}
+        return {index for index in older if _ends(frame.values[newest[subjects[index]]], frame.values[index])}
 
     return frame.once(("invalidated", by), find)
+
+
+def _ends(newer: bytes | None, older: bytes | None) -> bool:
+    if quality_of(newer or b"") != "bad":
+        return False
+    fields = decode_fields(newer) or {}
+    shared = {name: fields[name] for name in decode_fields(older) or () if name in fields}
+    return has_measurement(shared) or not has_measurement(fields)
 
 
 def _newest_indexes(subjects: Sequence[bytes]) -> dict[bytes, int]:

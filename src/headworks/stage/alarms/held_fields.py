@@ -25,7 +25,7 @@ from headworks.model.signals.validity import (
     QUALITY_NAMES,
     quality_named,
 )
-from headworks.records.doubtful_readings import inherited_quality, rating_of, without_missing
+from headworks.records.doubtful_readings import SCOPED, inherited_quality, rating_of, without_missing
 from headworks.records.event_order import HISTORICAL, RETAINED, is_late, order_ms
 from headworks.records.frames import Frame
 from headworks.records.record_groups import RecordGroup
@@ -302,12 +302,13 @@ class HeldFields:
                 self.forget(*list(islice(subjects, len(subjects) - SUBJECTS_MAX * 9 // 10)))
 
     def _readings_of(self, record: Record) -> _Readings:
-        """A record of bad quality, such as a last will, ends all values of its key."""
+        """A bad record ends the values of its own fields, and a last will all those of its key."""
         time_ms = 0 if RETAINED in record.headers else order_ms(record)
         fields = decode_fields(without_missing(record).value, decimals=True) or {}
         rating = rating_of(record)
         if rating.quality == "bad":
-            return {name: Reading(b"{}", time_ms) for name in self._names}
+            ended = self._names.intersection(map(str.casefold, fields)) if SCOPED in record.headers else self._names
+            return {name: Reading(b"{}", time_ms) for name in ended}
         readings = dict[str, Reading]()
         for name, value in fields.items():
             if (folded := name.casefold()) in self._names:

@@ -25,14 +25,15 @@ from headworks.errors import Error, Refused
 from headworks.model.records.field_types import FLOAT64, FieldType
 from headworks.model.records.wire_format import KEY_ID_HEADER, VALUE_ID_HEADER
 from headworks.model.signals.device_readings import KEY_BYTES_MAX
-from headworks.model.signals.validity import INVALID_HEADER, QUALITY
+from headworks.model.signals.validity import INVALID_HEADER, QUALITY, has_measurement
 from headworks.model.stage.specs import FORMAT_FIELD
-from headworks.records.doubtful_readings import PARTIAL, rated_at_most, ratings_of, with_doubt_of
+from headworks.records.doubtful_readings import PARTIAL, rated_at_most, ratings_of, with_doubt_of, with_scope
 from headworks.records.event_order import DEVICE_TIME_HEADER, HISTORICAL, WRONG_CLOCK, instant_ms
 from headworks.records.typed_records import (
     CACHED_HEADERS_MAX,
     DEPTH_MAX,
     TYPES_HEADER,
+    decode_fields,
     encode_exact,
     parse_types,
     raw_types,
@@ -136,7 +137,7 @@ class Interpreter:
         for index, names in invalid.items():
             results[index] = rated_at_most("good", results[index], names)
         for index in bad:
-            results[index] = rated_at_most("bad", results[index])
+            results[index] = self._bad_result(results[index], {name: raw[name][index] for name in self._readings})
         for index in lacking - bad:
             results[index] = results[index]._replace(headers=(*results[index].headers, PARTIAL))
         if payloads and None in values:  # tombstones
@@ -146,6 +147,17 @@ class Interpreter:
             kept = [index for index in range(len(results)) if index not in foreign]
             return [results[index] for index in kept], [origins[index] for index in kept], failed
         return results, origins, failed
+
+    def _bad_result(self, result: Record, readings: Mapping[str, Any]) -> Record:
+        """A device's bad message concerns the `readings` that it has. One without any concerns all of them."""
+        result = rated_at_most("bad", result)
+        if not self.reads_devices:
+            return result
+        fields = decode_fields(result.value) or {}
+        names = readings if self.is_fixed else fields
+        sent = {name: fields[name] for name in names if readings.get(name) is not UNSET}
+        is_complete = self.is_fixed and len(sent) == len(readings)
+        return with_scope(result, is_scoped=has_measurement(sent) and not is_complete)
 
     def find_misfit(self, records: Sequence[Record]) -> tuple[int, str] | None:
         """The index of a record with a value that `apply` would lose because it does not convert, and the reason."""
