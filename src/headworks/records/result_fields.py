@@ -5,8 +5,9 @@ program does not, so its values are compared with its input. Read first: `doubtf
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from decimal import Decimal
+from math import isclose
 from typing import Any
 
 from headworks.model.signals.validity import Quality, Rating
@@ -14,18 +15,21 @@ from headworks.records.sql.clauses import clauses_of, name_of
 from headworks.records.sql.text import tokens_of
 
 FieldValues = Mapping[str, Any]  # by case-folded name
+Example = tuple[FieldValues, FieldValues]  # a healthy input and its result
+TOLERANCE = 0.05  # of a prediction, for rounding and for factors that are nearly constant
 _NULL_TEST = re.compile(r"\S+ (is null|is not null|isnull|notnull|not null)")
 _ARITHMETIC = frozenset("+-*/%")
 
 
 class ProgramFields:
-    """`example` has the fields of a healthy input and of its result, which show the fields that are copies.
+    """The `examples`, oldest first, show which results are copies of a field, and which follow one.
 
-    A null whose field has no declared type and no number in the example may be normal, as in `"error": null`.
+    A null whose field has no declared type and no number in the last example may be normal, as in `"error": null`.
     """
 
-    def __init__(self, example: tuple[FieldValues, FieldValues] = ({}, {}), *, has_types: bool = True) -> None:
-        self._usual_input, self._usual_result = example
+    def __init__(self, examples: Sequence[Example] = (), *, has_types: bool = True) -> None:
+        self._examples = examples
+        self._usual_input, self._usual_result = examples[-1] if examples else ({}, {})
         self._has_types = has_types
 
     def quality(self, name: str, value: Any, given: FieldValues, rating: Rating) -> Quality:
@@ -41,8 +45,35 @@ class ProgramFields:
         is_default = is_number(value) and value == 0 and usual != 0
         if self._has_types or any(is_number(self._usual_input.get(field)) for field in rating.invalid):
             has_lost_a_term = usual is not None and is_number(value) and bool(equal)
-            return "bad" if rating.invalid and (is_default or has_lost_a_term) else "uncertain"
+            is_substitute = is_default or has_lost_a_term or self._is_unexplained(name, value, given, rating)
+            return "bad" if rating.invalid and is_substitute else "uncertain"
         return "uncertain" if is_default or rating.uncertain else "good"
+
+    def _is_unexplained(self, name: str, value: Any, given: FieldValues, rating: Rating) -> bool:
+        """Whether a number has changed, although it follows none of the valid fields."""
+        examples = [(inputs, float(result[name])) for inputs, result in self._examples if is_number(result.get(name))]
+        if not (examples and is_number(value)) or value == examples[-1][1]:
+            return False
+        for field in given.keys() - rating.invalid:
+            points = [(float(inputs[field]), result) for inputs, result in examples if is_number(inputs.get(field))]
+            if points and is_number(given[field]) and _follows(points, float(given[field]), float(value)):
+                return False
+        return True
+
+
+def _follows(points: Sequence[tuple[float, float]], x: float, y: float) -> bool:
+    """Whether a field's value `x` explains the result `y`, given their earlier values.
+
+    If these differ, they give a line. Otherwise, the result may have changed by at most the same factor as the field.
+    """
+    (low_x, low_y), (high_x, high_y) = min(points), max(points)
+    if low_y == high_y and low_x:
+        bounds = low_y, low_y * x / low_x
+        if min(bounds) <= y <= max(bounds) or isclose(y, bounds[1], rel_tol=TOLERANCE):
+            return True
+    if low_x == high_x:
+        return False
+    return isclose(y, low_y + (x - low_x) * (high_y - low_y) / (high_x - low_x), rel_tol=TOLERANCE)
 
 
 def is_number(value: Any) -> bool:

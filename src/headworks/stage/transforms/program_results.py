@@ -5,7 +5,7 @@ time, or failing that with its key, with its time, or all. As many results as ca
 """
 
 import re
-from collections import Counter, defaultdict
+from collections import Counter, defaultdict, deque
 from collections.abc import Hashable, Sequence
 
 from headworks.model.signals.validity import GOOD, OUTAGE_MARKERS, QUALITY, Quality, is_outage_marker
@@ -17,6 +17,7 @@ from headworks.streams.log.record_batch import Record
 from headworks.streams.log.record_columns import RecordColumns
 
 NO_TIME = -1
+EXAMPLES_MAX = 8
 _UNKNOWN_TIME = (
     "the program omits `time` from results that cannot be matched to one record, so they are uncertain; "
     "copy `time` from its input"
@@ -26,10 +27,10 @@ _Trace = tuple[Hashable, ...]
 
 
 class Inheritance:
-    """`example` is a recent healthy record with its result; see `ProgramFields`."""
+    """`examples` are recent healthy records with their results; see `ProgramFields`."""
 
     def __init__(self) -> None:
-        self.example: tuple[Record, Record] | None = None
+        self.examples = deque[tuple[Record, Record]](maxlen=EXAMPLES_MAX)
         self.warning = ""
 
     def has_marks(self, records: Sequence[Record]) -> bool:
@@ -45,9 +46,9 @@ class Inheritance:
 
     def _markers_in(self, source: Record) -> set[str]:
         """The fields that have an outage marker, and usually a number."""
-        if self.example is None or not _MARKER.search(source.value or b""):
+        if not self.examples or not _MARKER.search(source.value or b""):
             return set()
-        usual = folded_fields(self.example[0])
+        usual = folded_fields(self.examples[-1][0])
         markers = (name for name, value in folded_fields(source).items() if is_outage_marker(value))
         return {name for name in markers if is_number(usual.get(name))}
 
@@ -57,10 +58,10 @@ class Inheritance:
         if markers := self._markers_in(source):
             source = rated_at_most("good", source, rating_of(source).invalid | markers)
         if rating_of(source) == GOOD:
-            self.example = source, result
+            self.examples.append((source, result))
             return result
-        usual_input, usual_result = map(folded_fields, self.example) if self.example else ({}, {})
-        rater = ProgramFields((usual_input, usual_result), has_types=raw_types(source) is not None)
+        examples = [(folded_fields(healthy), folded_fields(output)) for healthy, output in self.examples]
+        rater = ProgramFields(examples, has_types=raw_types(source) is not None)
         return with_doubt_of(source, result, is_void=_overall_quality(source) == "bad", rater=rater)
 
     def of_batch(self, records: Sequence[Record], results: list[Record]) -> list[Record]:
@@ -70,7 +71,7 @@ class Inheritance:
             for result in results[-1:]:
                 sources = (item for item in reversed(records) if item.timestamp_ms == result.timestamp_ms)
                 if source := next((item for item in sources if item.key == result.key), None):
-                    self.example = source, result
+                    self.examples.append((source, result))
             return results
         candidates = defaultdict[_Trace, list[Record]](list)
         for record in records:
