@@ -60,9 +60,21 @@ def keep_numbers_exact(database: duckdb.DuckDBPyConnection, tree: Any) -> None:
                 _match_operands(database, operands)
         elif node.get("class") == "FUNCTION":
             _function(database, node)
-    if any(_may_be_rounded(node) and id(node) not in typed for node in parts):
+    if untyped := [node for node in parts if _may_be_rounded(node) and id(node) not in typed]:
+        _refuse_join_by_name(parts, untyped)
         for operand in reversed(compared):
             replace(database, operand, _WIDENED, dict(operand), deepcopy(operand))
+
+
+def _refuse_join_by_name(parts: Sequence[Any], fractions: Sequence[Any]) -> None:
+    """USING and NATURAL compare columns without an expression that could be widened."""
+    if not any(node.get("using_columns") or node.get("ref_type") == "NATURAL" for node in parts):
+        return
+    selected = {id(part) for node in parts for part in nodes([node.get("select_list"), node.get("values")])}
+    for fraction in fractions:
+        if id(fraction) in selected:
+            message = f"cannot tell whether {_quoted_number(fraction)[:40]!r} is a number in a join by name"
+            raise Refused(message, hint="cast it to float8, or join with ON", sqlstate="42P18")
 
 
 def _equated_operands(node: Any) -> Sequence[Any]:

@@ -71,6 +71,14 @@ def test_a_fraction_is_no_integer(table: Path, condition: str) -> None:
         queried(table, selecting(condition))
 
 
+@pytest.mark.parametrize("join", ["join (select {} celsius) using (celsius)", "natural join (values ({})) t(celsius)"])
+def test_a_join_by_name_needs_the_type_of_a_fraction(table: Path, join: str) -> None:
+    sql = f"select count(*) from readings {join} where key <> '0.5'"
+    with pytest.raises(Refused, match="in a join by name"):
+        queried(table, sql.format("'20.6'"))
+    assert queried(table, sql.format("'20.6'::float8"))[1] == [("0",)]
+
+
 def test_a_function_of_integers_takes_no_fraction(table: Path) -> None:
     with pytest.raises(Refused, match="No function matches"):
         queried(table, "select left(key, '1.5') from readings")
