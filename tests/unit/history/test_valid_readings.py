@@ -537,6 +537,13 @@ def test_an_import_repairs_a_bad_reading(history):
     assert cells(history, measure("mean")) == [(20, 1, "")]
 
 
+def test_an_import_repairs_a_null_that_came_in_a_message_of_its_own(history):
+    separate = reading(8, kwh=1.0), reading(8, v=None, marks={"hw-invalid": '["v"]'}), reading(8, celsius=20.0)
+    history.archive(reading(0, v=10.0), *separate, reading(16, v=10.0))
+    history.load(reading(8, v=40.0))
+    assert cells(history, measure("mean")) == [(20, 1, "")]
+
+
 @pytest.mark.parametrize(
     ("headers", "assignments", "remaining"),
     [

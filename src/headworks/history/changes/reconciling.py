@@ -191,8 +191,10 @@ class Reconciler:
             values.append(f"case when {changes} then {new_value} else stored.{column} end as {column}")
             tests.append(f"(({_is_news(name)} and {ROW} = {_FIRST}) or ({changes} and stored.{column} is not null))")
         if "headers" in self._workspace.columns.after.names:
-            headers = _new_headers(fields, has_marks=has_marks)
-            values.append(f"case when {ROW} = {_FIRST} then {headers} else stored.headers end as headers")
+            kept = _kept_headers(fields)
+            marked = with_invalid(kept, f"{invalid_in(kept)} || {invalid_in('new.headers')}") if has_marks else kept
+            values.append(f"case when {ROW} = {_FIRST} then {marked} else {kept} end as headers")
+            tests.append(f"({kept} is distinct from stored.headers)")
         if has_marks:
             tests.append(f"({_is_news('headers')} and {ROW} = {_FIRST})")
         changed = f"{pairs} where coalesce({RANK}, 1) = 1 and ({' or '.join(tests)}) order by {ROW}"
@@ -222,12 +224,11 @@ def _is_news(name: str) -> str:
     return f"(new.{identifier(name)} is not null and {_match(name)} is not true)"
 
 
-def _new_headers(fields: list[str], *, has_marks: bool) -> str:
-    """Those of a stored row that takes values from a new one."""
+def _kept_headers(fields: list[str]) -> str:
+    """Those of a stored row at the instant of a new one, without the ratings that its values supersede."""
     has_new_quality = next((_is_news(name) for name in fields if name.lower() == QUALITY), "false")
     is_filled = {name: _is_news(name) for name in fields}
-    headers = rerated("stored.headers", has_new_quality=has_new_quality, has_new_time="false", is_filled=is_filled)
-    return with_invalid(headers, f"{invalid_in(headers)} || {invalid_in('new.headers')}") if has_marks else headers
+    return rerated("stored.headers", has_new_quality=has_new_quality, has_new_time="false", is_filled=is_filled)
 
 
 def _is_marked(name: str) -> str:

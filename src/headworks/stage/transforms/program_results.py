@@ -6,24 +6,71 @@ time, or failing that with its key, with its time, or all. As many results as ca
 
 import re
 from collections import Counter, defaultdict, deque
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Iterable, Sequence
 
-from headworks.model.signals.validity import GOOD, OUTAGE_MARKERS, QUALITY, Quality, is_outage_marker
+import msgspec
+
+from headworks.model.signals.device_values import number_or_text
+from headworks.model.signals.validity import GOOD, QUALITY, QUALITY_NAMES, Quality, is_outage_marker
 from headworks.records.doubtful_readings import folded_fields, rated_at_most, rating_of, ratings_of, with_doubt_of
 from headworks.records.event_order import WRONG_CLOCK, time_headers_in, with_time_headers
 from headworks.records.result_fields import ProgramFields, is_number
-from headworks.records.typed_records import raw_types
+from headworks.records.typed_records import decode_fields, raw_types
 from headworks.streams.log.record_batch import Record
 from headworks.streams.log.record_columns import RecordColumns
 
 NO_TIME = -1
 EXAMPLES_MAX = 8
+NAMES_MAX, KEYS_MAX = 1000, 200_000
 _UNKNOWN_TIME = (
     "the program omits `time` from results that cannot be matched to one record, so they are uncertain; "
     "copy `time` from its input"
 )
-_MARKER = re.compile(rb':\s*+"(?i:%b)"' % "|".join(map(re.escape, sorted(OUTAGE_MARKERS))).encode())
 _Trace = tuple[Hashable, ...]
+
+
+class NumericFields:
+    """Finds text in place of a number, which no declared type has turned into a null.
+
+    The fields are learned from the first batch, and from one record of each later one. In a topic with the single field
+    `value`, some keys may always have text. So other text than an outage marker counts only once its key had none.
+    """
+
+    def __init__(self) -> None:
+        self._names, self._keys = set[str](), set[bytes | None]()
+        self._text: re.Pattern[bytes] | None = None
+        self._batch_count = 0
+
+    def may_have_text(self, batch: RecordColumns) -> bool:
+        """Call this once for each batch, which is not empty."""
+        for record in [batch[self._batch_count % len(batch)]] if self._batch_count else batch[:NAMES_MAX]:
+            self._learn(record)
+        self._batch_count += 1
+        if self._text and self._text.search(b"".join(filter(None, batch.values))):
+            return True
+        self._admit(batch.keys)
+        return False
+
+    def texts_in(self, record: Record) -> set[str]:
+        """The case-folded fields of a record that have an invalid text."""
+        fields = decode_fields(record.value) if self._text and self._text.search(record.value or b"") else None
+        strings = {name: value for name, value in (fields or {}).items() if name in self._names and type(value) is str}
+        texts = {name: text for name, text in strings.items() if type(number_or_text(text)) is str}
+        if not texts:
+            self._admit([record.key])
+        return {name.casefold() for name, text in texts.items() if record.key in self._keys or is_outage_marker(text)}
+
+    def _learn(self, record: Record) -> None:
+        names = {name for name, value in (decode_fields(record.value) or {}).items() if is_number(value)}
+        if (new := names - self._names - set(QUALITY_NAMES)) and len(self._names) < NAMES_MAX:
+            self._names |= new
+            self._keys.clear()
+            quoted = b"|".join(re.escape(msgspec.json.encode(name)) for name in self._names)
+            self._text = re.compile(rb'(?:%b)\s*+:\s*+"' % quoted)
+
+    def _admit(self, keys: Iterable[bytes | None]) -> None:
+        if len(self._keys) < KEYS_MAX:
+            self._keys.update(keys)
 
 
 class Inheritance:
@@ -32,31 +79,19 @@ class Inheritance:
     def __init__(self) -> None:
         self.examples = deque[tuple[Record, Record]](maxlen=EXAMPLES_MAX)
         self.warning = ""
+        self._numeric_fields = NumericFields()
 
     def has_marks(self, records: Sequence[Record]) -> bool:
-        """Whether any result of these records may inherit something."""
-        columns = RecordColumns.of(records)
-        if ratings_of(columns) or time_headers_in(columns):
-            return True
-        return (
-            bool(columns)
-            and raw_types(columns[0]) is None
-            and bool(_MARKER.search(b"".join(filter(None, columns.values))))
-        )
-
-    def _markers_in(self, source: Record) -> set[str]:
-        """The fields that have an outage marker, and usually a number."""
-        if not self.examples or not _MARKER.search(source.value or b""):
-            return set()
-        usual = folded_fields(self.examples[-1][0])
-        markers = (name for name, value in folded_fields(source).items() if is_outage_marker(value))
-        return {name for name in markers if is_number(usual.get(name))}
+        """Whether any result of these records may inherit something. Call this once for each batch."""
+        if not (columns := RecordColumns.of(records)):
+            return False
+        return self._numeric_fields.may_have_text(columns) or bool(ratings_of(columns) or time_headers_in(columns))
 
     def of_record(self, source: Record, result: Record) -> Record:
         """Mark a result whose input is known."""
         result = with_time_headers(source, result)
-        if markers := self._markers_in(source):
-            source = rated_at_most("good", source, rating_of(source).invalid | markers)
+        if texts := self._numeric_fields.texts_in(source):
+            source = rated_at_most("good", source, rating_of(source).invalid | texts)
         if rating_of(source) == GOOD:
             self.examples.append((source, result))
             return result
@@ -66,8 +101,7 @@ class Inheritance:
 
     def of_batch(self, records: Sequence[Record], results: list[Record]) -> list[Record]:
         """Mark the results of a batch, some of which may have `NO_TIME`."""
-        is_timed = all(result.timestamp_ms != NO_TIME for result in results)
-        if is_timed and not self.has_marks(records):
+        if not self.has_marks(records) and all(result.timestamp_ms != NO_TIME for result in results):
             for result in results[-1:]:
                 sources = (item for item in reversed(records) if item.timestamp_ms == result.timestamp_ms)
                 if source := next((item for item in sources if item.key == result.key), None):
