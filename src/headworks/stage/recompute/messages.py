@@ -1,5 +1,7 @@
 """The JSON lines between `hw stage recompute` and the process of a stage: one `Job`, then requests and responses."""
 
+from __future__ import annotations
+
 from typing import Any, Literal
 
 import msgspec
@@ -40,8 +42,7 @@ class Job(msgspec.Struct, frozen=True):
     input_fd: int | None = None  # the spool of the stage before it
     archive: Archive | None = None  # of the first stage's source
     scratch: str = ""  # a directory for sorting, unless the stage's user cannot write to it
-    # Those of the input of a window. Quoted, because a struct evaluates its annotations when it is defined.
-    sources: "list[CollectingSource]" = []  # noqa: UP037
+    sources: list[CollectingSource] = []  # of the input of a window
 
 
 class StepRequest(msgspec.Struct, frozen=True):
