@@ -453,6 +453,96 @@ def test_a_late_message_does_not_use_the_aliases_of_a_later_birth(network: Netwo
     assert send(network, "DDATA", "n/d", 4, metric(2.0, alias=2), at_s=6) == {"n/d:other": (2, "UncertainSequenceGap")}
 
 
+def stamped(kind: str, sequence: int, value: float, sent_s: float, name: str = "T") -> Record:
+    """A message with one metric under the alias 1. It arrives when it is sent."""
+    declaration = {"name": name, "type": 10} if kind.endswith("BIRTH") else {}
+    at_ms = NOW_MS + round(1000 * sent_s)
+    entry = metric(value, alias=1, time=at_ms, **declaration)
+    return message(kind, "n" if kind.startswith("N") else "n/d", sequence, entry, at_ms=at_ms)
+
+
+def arriving(item: Record, arrival_s: float) -> Record:
+    return item._replace(timestamp_ms=NOW_MS + round(1000 * arrival_s))
+
+
+def played(network: Network, *messages: Record) -> list[tuple[Any, ...]]:
+    """The timeline of these messages, including those that are still held at the end."""
+    records = list[Record]()
+    for item in messages:
+        records += network.expire(item.timestamp_ms) + network.receive(item)
+    return timeline(records + network.expire(messages[-1].timestamp_ms + 2000))
+
+
+@pytest.mark.parametrize("reorder_ms", [0, 2000])
+@pytest.mark.parametrize("number", [1, 2, 3])
+def test_a_message_from_before_a_rebirth_is_historical(reorder_ms: int, number: int) -> None:
+    network = Network(reorder_ms=reorder_ms)
+    played(network, stamped("NBIRTH", 0, 0, 0), *(stamped("NDATA", n, n, n / 10) for n in range(1, number)))
+    late = arriving(stamped("NDATA", number, number, 1), 2.3)
+    assert played(network, stamped("NBIRTH", 0, 10, 2), late) == [(2, 10), (1, number, "historical")]
+    changes = (stamped("NDATA", n, 10 + n, 5 + n) for n in (1, 2, 3))
+    assert played(network, *changes) == [(6, 11), (7, 12), (8, 13)]
+    assert not (alerts(network) or network.incidents or network.nodes["g/n"].clock.settled_ms)
+
+
+def test_the_next_message_of_the_earlier_session_is_historical_after_any_delay() -> None:
+    messages = stamped("NBIRTH", 0, 0, 0), stamped("NBIRTH", 0, 10, 2), arriving(stamped("NDATA", 1, 1, 1), 600)
+    assert played(Network(reorder_ms=2000), *messages) == [(0, 0), (2, 10), (1, 1, "historical")]
+
+
+@pytest.mark.parametrize(("index", "arrival_s"), [(0, 2.3), (1, 2.3), (2, 2.3), (2, 600)])
+def test_a_repeat_from_before_a_rebirth_is_dropped(index: int, arrival_s: float) -> None:
+    network = Network(reorder_ms=2000)
+    earlier = stamped("NBIRTH", 0, 0, 0), stamped("DBIRTH", 1, 0, 0), stamped("NDATA", 2, 1, 1)
+    played(network, *earlier, stamped("NBIRTH", 0, 10, 2), stamped("DBIRTH", 1, 10, 2))
+    change = stamped("NDATA", 2, 11, arrival_s + 1)
+    assert played(network, arriving(earlier[index], arrival_s), change) == [(arrival_s + 1, 11)]
+    assert not alerts(network)
+
+
+def test_a_message_from_before_a_rebirth_has_the_aliases_of_its_own_birth() -> None:
+    network, late = Network(reorder_ms=2000), arriving(stamped("NDATA", 1, 1, 1), 2.3)
+    played(network, stamped("NBIRTH", 0, 0, 0), stamped("NBIRTH", 0, 10, 2, name="other"))
+    (record,) = network.receive(late)
+    assert (record.key, timeline([record])) == (b"g/n:T", [(1, 1, "historical")])
+    network = Network(reorder_ms=2000)
+    played(network, stamped("NBIRTH", 0, 10, 2))
+    assert list(shown(network.receive(late))) == [DEAD_LETTER]
+
+
+def test_a_device_birth_from_before_a_rebirth_is_a_dead_letter() -> None:
+    network = Network(reorder_ms=2000)
+    played(network, stamped("NBIRTH", 0, 0, 0), stamped("NBIRTH", 0, 10, 2))
+    assert list(shown(network.receive(arriving(stamped("DBIRTH", 1, 1, 1), 2.3)))) == [DEAD_LETTER]
+    assert played(network, stamped("DBIRTH", 1, 11, 3)) == [(3, 11)]
+
+
+def test_a_device_birth_may_be_stamped_before_that_of_its_node() -> None:
+    messages = stamped("NBIRTH", 0, 0, 2), arriving(stamped("DBIRTH", 1, 1, 1.9), 2)
+    assert played(Network(reorder_ms=2000), *messages) == [(2, 0), (2, 1)]
+
+
+def test_a_message_from_before_a_rebirth_does_not_hide_a_loss() -> None:
+    network, gap = Network(reorder_ms=2000), "UncertainSequenceGap"
+    played(network, stamped("NBIRTH", 0, 0, 0), stamped("NBIRTH", 0, 10, 2), arriving(stamped("NDATA", 1, 1, 1), 2.3))
+    assert played(network, stamped("NDATA", 2, 12, 5)) == [(2, (10, gap)), (5, (12, gap))]
+
+
+@pytest.mark.parametrize("reorder_ms", [0, 2000])
+@pytest.mark.parametrize("step_s", [1.5, 8, 50, 90, 3600])
+@pytest.mark.parametrize(("interval_s", "count"), [(1, 12), (20, 2), (0.01, 300)])
+def test_a_clock_that_is_set_back_just_after_a_birth_recovers(
+    reorder_ms: int, step_s: float, interval_s: float, count: int
+) -> None:
+    network, times_s = Network(reorder_ms=reorder_ms), [101 + n * interval_s for n in range(count)]
+    played(network, stamped("NBIRTH", 0, 0, 0), stamped("NBIRTH", 0, 0, 100))
+    changes = (arriving(stamped("NDATA", n % 256, n, at_s - step_s), at_s) for n, at_s in enumerate(times_s, 1))
+    current = [entry for entry in played(network, *changes) if "historical" not in entry]
+    assert [value for _, value in current] == list(range(1, count + 1))
+    assert [at_s for at_s, _ in current] == pytest.approx(times_s, abs=0.06)
+    assert not alerts(network)
+
+
 def test_a_missing_number_with_a_later_timestamp_is_of_another_session(network: Network) -> None:
     send(network, "NDATA", "n", 3, metric(2.0, alias=1), at_s=5)
     assert send(network, "NDATA", "n", 2, metric(3.0, alias=1), at_s=9)["n:load"] == "BadNoBirth"

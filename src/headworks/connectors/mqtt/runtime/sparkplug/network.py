@@ -7,9 +7,9 @@ with a value that cannot be attributed is also a dead letter.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from math import inf
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from headworks.connectors.mqtt.declaration import SPARKPLUG_ROOT
 from headworks.connectors.mqtt.runtime.sparkplug.messages import Malformed
@@ -50,6 +50,16 @@ _LEVELS = {"NBIRTH": 4, "NDATA": 4, "NDEATH": 4, "DBIRTH": 5, "DDATA": 5, "DDEAT
 _CONTROLS = ("Node Control/", "Device Control/")
 _SESSION_METRIC = "bdSeq"
 _DEAD, _NO_BIRTH, _REMOVED = "BadDeath", "BadNoBirth", "BadRemoved"
+_OVERTAKEN = "it has arrived after a later birth or death"
+
+
+class EarlierBirth(NamedTuple):
+    """The declarations of a device when its node was born again. They explain its delayed messages."""
+
+    certified_ms: int
+    aliases: dict[int, str]
+    types_and_units: dict[str, tuple[int, str]]  # by signal
+    has_gap: bool
 
 
 @dataclass
@@ -65,6 +75,7 @@ class Device:
     failed: dict[str, str] = field(default_factory=dict)  # the statuses of the signals that it has rated bad
     needs_birth: bool = False  # it has sent a value that its birth does not explain
     certified_ms: int = 0  # the timestamp of its last birth or death certificate, on the node's clock
+    earlier_birth: EarlierBirth | None = None  # None unless it was alive at the latest birth of its node
 
 
 @dataclass
@@ -220,12 +231,14 @@ class Network:
     def _apply_all(self, node: Node, messages: list[NodeMessage], held_before: int) -> list[Record]:
         self.held_count += len(node.order.held) - held_before
         records = list[Record]()
-        for received, kind, path, payload, problem, is_late in messages:
+        for received, kind, path, payload, problem, is_late, precedes_birth in messages:
             problems, arrival_ms = [problem] if problem else [], received.timestamp_ms
             node.is_replaying = is_late
             if payload is None and kind != "NDEATH":
                 doubt = "a birth certificate cannot be decoded" if kind.endswith("BIRTH") else ""
                 records += self._miss(node, arrival_ms, doubt)
+            elif payload and precedes_birth:
+                records += _apply_earlier(kind, node, node.devices[path], payload, arrival_ms, problems=problems)
             elif payload and is_late:
                 records += self._apply_late(kind, node.devices[path], payload, arrival_ms, problems)
             else:
@@ -264,7 +277,7 @@ class Network:
         """It measures neither the sequence nor the clock."""
         node, sent_ms = self.nodes[_node_path(device.path)], payload.time_ms or 0
         if sent_ms < device.certified_ms or node.birth_doubt or node.presumed_dead_ms:
-            problems.append("it has arrived after a later birth or death")
+            problems.append(_OVERTAKEN)
             return []
         node.clock.sent_ms = min(node.clock.translate(sent_ms), now_ms)
         return self._apply_content(kind, device, payload, now_ms, problems)
@@ -288,6 +301,8 @@ class Network:
     def _begin_node(self, node: Node, payload: Payload, now_ms: int) -> None:
         session = _session_of(payload)
         replaced = node.replaced_session if session == node.session else node.session
+        for device in node.devices.values():
+            device.earlier_birth = _declarations(node, device) if device.state == "alive" else None
         node.end_session()
         node.session, node.replaced_session, node.sequence = session, replaced, payload.sequence or 0
         for device in node.devices.values():
@@ -384,7 +399,7 @@ class Network:
         self, node: Node, device: Device, metric: Metric, now_ms: int, problems: list[str], *, is_birth: bool
     ) -> list[Record]:
         records = list[Record]()
-        if metric.name == _SESSION_METRIC or metric.name.startswith(_CONTROLS):
+        if _is_control(metric.name):
             return records
         for leaf in metric.leaves:
             name = metric.name + leaf.path
@@ -417,10 +432,7 @@ class Network:
         if not signal.data_type and needs_type(leaf.raw):
             device.needs_birth = True
             raise Malformed("no birth has declared its type")
-        value = value_of(leaf.raw, signal.data_type)
-        status = status_of(leaf, value)
-        is_doubted = node.has_gap and status == GOOD
-        sample = Sample(value, SEQUENCE_GAP if is_doubted else status, leaf.time_ms or 0, now_ms)
+        sample = _sample(leaf, signal.data_type, now_ms, has_gap=node.has_gap)
         if leaf.is_historical:
             records = signal.historical(sample, node.clock)
         elif is_birth:
@@ -429,8 +441,8 @@ class Network:
             records = self._change(node, signal, sample)
         if signal.status == sample.status:
             device.failed.pop(signal.name, None)
-            if status.startswith("Bad") and status != NULL:
-                device.failed[signal.name] = status
+            if sample.status.startswith("Bad") and sample.status != NULL:
+                device.failed[signal.name] = sample.status
         return records
 
     def _change(self, node: Node, signal: Signal, sample: Sample) -> list[Record]:
@@ -471,6 +483,51 @@ def _decoded(received: Record, kind: str, path: str) -> NodeMessage:
 
 def _dead_letter(received: Record, problems: list[str]) -> Record:
     return malformed(received, f"cannot use this Sparkplug message: {first_few(problems)}")
+
+
+def _is_control(name: str) -> bool:
+    return name == _SESSION_METRIC or name.startswith(_CONTROLS)
+
+
+def _declarations(node: Node, device: Device) -> EarlierBirth:
+    types_and_units = {name: (signal.data_type, signal.unit) for name, signal in device.signals.items()}
+    return EarlierBirth(device.certified_ms, device.aliases, types_and_units, node.has_gap)
+
+
+def _apply_earlier(
+    kind: str, node: Node, device: Device, payload: Payload, now_ms: int, *, problems: list[str]
+) -> list[Record]:
+    """A message of the previous session only adds to the history."""
+    if not kind.endswith("DATA"):
+        device.earlier_birth = None
+    birth, stamp_ms = device.earlier_birth, payload.time_ms or 0
+    if birth is None or stamp_ms < birth.certified_ms:
+        problems.append(_OVERTAKEN)
+        return []
+    records = list[Record]()
+    for metric in payload.metrics:
+        name = metric.name or (birth.aliases.get(metric.alias, "") if metric.alias is not None else "")
+        if _is_control(name):
+            continue
+        for leaf in metric.leaves:
+            signal = device.signals.get(name + leaf.path)
+            data_type, unit = birth.types_and_units.get(name + leaf.path, (0, None))
+            if signal is None or unit != signal.unit or (not data_type and needs_type(leaf.raw)):
+                problems.append(_OVERTAKEN)
+                continue
+            sent_ms = min(node.clock.translate(stamp_ms), now_ms if device.state == "awaited" else signal.time_ms)
+            try:
+                sample = _sample(leaf, leaf.data_type or data_type, now_ms, has_gap=birth.has_gap)
+                records += signal.historical(sample, replace(node.clock, sent_ms=sent_ms))
+            except Malformed as error:
+                problems.append(f"{signal.name[:100]!a} ({error})")
+    return records
+
+
+def _sample(leaf: Leaf, data_type: int, now_ms: int, *, has_gap: bool) -> Sample:
+    value = value_of(leaf.raw, data_type)
+    status = status_of(leaf, value)
+    return Sample(value, SEQUENCE_GAP if has_gap and status == GOOD else status, leaf.time_ms or 0, now_ms)
 
 
 def _presumed_dead(node: Node, now_ms: int) -> list[Record]:

@@ -4,12 +4,17 @@ MQTT keeps the order only within a topic, so a clustered broker may swap the mes
 chapter 5) therefore lets a host wait for a missing number until its reorder timeout. After that, the held messages are
 passed on with their gap, and `network.py` treats it as a loss. If the missing message still arrives, it is passed on as
 a late one.
+
+A message that is stamped before the node's birth is of the earlier session, and takes no number of this one. A clock
+that is set back looks the same at first. It shows when the numbering continues after those messages, with the same
+delay. They are then passed on again, as part of this session.
 """
 
 from collections import deque
 from typing import NamedTuple
 
 from headworks.connectors.mqtt.runtime.sparkplug.payloads import Payload
+from headworks.stage.signals.sender_clock import CONFIRMED_AFTER_MS, DELAY_MS_MAX, JITTER_MS_MAX
 from headworks.streams.log.record_batch import Record
 
 NUMBERS = 256
@@ -26,6 +31,7 @@ class NodeMessage(NamedTuple):
     payload: Payload | None
     problem: str = ""
     is_late: bool = False  # later messages have been passed on without it
+    precedes_birth: bool = False  # it is late, and of the session before the node's current one
 
     @property
     def sequence(self) -> int | None:
@@ -35,6 +41,11 @@ class NodeMessage(NamedTuple):
     def sent_ms(self) -> int:
         """On the node's clock; 0 if it is unknown."""
         return self.payload.time_ms or 0 if self.payload else 0
+
+    @property
+    def behind_ms(self) -> int:
+        """Its delay plus the offset of the node's clock."""
+        return self.received.timestamp_ms - self.sent_ms
 
 
 class ReorderBuffer:
@@ -48,12 +59,23 @@ class ReorderBuffer:
         self._missing = dict[int, tuple[int, int]]()  # by number, the timestamps of the messages around its gap
         self._born_ms = 0
         self._sent_ms = 0  # of the last message that was passed on
+        self._first_ms = 0  # the earliest timestamp of the session, usually that of its birth; 0 without a birth
+        self._birth_behind_ms = 0
+        self._earlier_recent = deque[int](maxlen=RECENT_MAX)  # the hashes of the messages of earlier sessions
+        self._earlier_expected: int | None = None  # when the previous session ended
+        self._earlier_sent_ms = 0  # of its last message
+        self._suspects = list[NodeMessage]()  # they precede the birth, but have the next numbers of this session
 
     def add(self, message: NodeMessage) -> list[NodeMessage]:
         """Take the node's next message."""
         sequence = message.sequence
         if message.kind == "NDEATH":
             return [*self.end_session(), message]
+        if self._precedes_session(message):
+            if self._is_earlier_repeat(message):
+                return []
+            if self._is_of_earlier_session(message):
+                return [self._passed_as_earlier(message)]
         if self._missing and self._fills_gap(message):
             del self._missing[sequence or 0]
             self._recent.append(_fingerprint(message))
@@ -61,7 +83,7 @@ class ReorderBuffer:
         if not self._timeout_ms:
             if message.kind == "NBIRTH":
                 self.end_session()
-            return [self._passed(message)]
+            return [*self._take_suspects([message]), self._passed(message)]
         if message.kind == "NBIRTH" and message.payload:
             return self._begin_session(message)
         if sequence is None:
@@ -83,12 +105,19 @@ class ReorderBuffer:
         """Stop waiting for the missing messages."""
         held, self.held = self.held, []
         first = held[0].sequence or 0 if held else 0
-        return [self._passed(message) for message in sorted(held, key=lambda item: _distance(first, item))]
+        held.sort(key=lambda item: _distance(first, item))
+        return [*self._take_suspects(held), *map(self._passed, held)]
 
     def end_session(self) -> list[NodeMessage]:
         """The node has died, or the connection has ended."""
         released = self.release()
+        if self._expected is not None:
+            self._earlier_expected = self._expected
+            self._earlier_sent_ms = self._sent_ms
+        self._earlier_recent.extend(self._recent)
         self._expected = None
+        self._first_ms = 0
+        self._suspects.clear()
         self._recent.clear()
         self._missing.clear()
         return released
@@ -105,6 +134,52 @@ class ReorderBuffer:
         self._recent.extend(map(_fingerprint, (birth, *early)))
         self.held = early
         return [*of_previous_session, self._passed(birth), *self._take_consecutive()]
+
+    def _precedes_session(self, message: NodeMessage) -> bool:
+        """A message with history may have the timestamp of a value, which is no evidence."""
+        return 0 < message.sent_ms < self._first_ms and not (message.payload and message.payload.has_history)
+
+    def _delay_ms(self, message: NodeMessage) -> int:
+        return message.behind_ms - self._birth_behind_ms
+
+    def _is_earlier_repeat(self, message: NodeMessage) -> bool:
+        """A node without a working clock may repeat its births exactly when it restarts."""
+        may_be_restart = message.kind.endswith("BIRTH") and self._delay_ms(message) > DELAY_MS_MAX
+        return not may_be_restart and _fingerprint(message) in self._earlier_recent
+
+    def _is_of_earlier_session(self, message: NodeMessage) -> bool:
+        """Whether a message that precedes the session is delayed, rather than from a clock that was set back."""
+        continues_earlier = message.sequence == self._earlier_expected and message.sent_ms >= self._earlier_sent_ms
+        if message.kind == "NBIRTH" or (self._delay_ms(message) > DELAY_MS_MAX and not continues_earlier):
+            return False
+        if message.kind == "DBIRTH" and message.sequence == self._expected:
+            return continues_earlier  # a node may prepare its births in any order
+        if not self._follows_suspects(message):
+            return True
+        waited_ms = message.received.timestamp_ms - self._suspects[0].received.timestamp_ms
+        return waited_ms < CONFIRMED_AFTER_MS and len(self._suspects) < HELD_MAX
+
+    def _passed_as_earlier(self, message: NodeMessage) -> NodeMessage:
+        self._earlier_recent.append(_fingerprint(message))
+        is_next = message.sequence == ((self._expected or 0) + len(self._suspects)) % NUMBERS
+        if is_next and len(self._suspects) < HELD_MAX:
+            self._suspects.append(message)
+        return message._replace(is_late=True, precedes_birth=True)
+
+    def _follows_suspects(self, message: NodeMessage) -> bool:
+        """Whether it has a later number, and their delay rather than that of the birth."""
+        if not self._suspects:
+            return False
+        last = self._suspects[-1]
+        tolerance_ms = min(JITTER_MS_MAX, self._delay_ms(last) // 2)
+        return _distance(last.sequence or 0, message) > 0 and abs(message.behind_ms - last.behind_ms) <= tolerance_ms
+
+    def _take_suspects(self, following: list[NodeMessage]) -> list[NodeMessage]:
+        """Pass them on if the messages after a gap show that the clock has been set back."""
+        if not (following and self._follows_suspects(following[0])):
+            return []
+        suspects, self._suspects = self._suspects, []
+        return [self._passed(message) for message in suspects]
 
     def _fills_gap(self, message: NodeMessage) -> bool:
         """The number alone may also be that of another session, so the timestamp must fit too."""
@@ -136,6 +211,11 @@ class ReorderBuffer:
             self._missing.update((number % NUMBERS, (self._sent_ms, message.sent_ms)) for number in skipped)
         self._expected = ((message.sequence or 0) + 1) % NUMBERS
         self._sent_ms = message.sent_ms
+        self._suspects.clear()
+        if message.kind == "NBIRTH":
+            self._first_ms, self._birth_behind_ms = message.sent_ms, message.behind_ms
+        elif self._precedes_session(message):
+            self._first_ms = message.sent_ms
         return message
 
 
