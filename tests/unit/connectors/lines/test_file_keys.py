@@ -40,6 +40,12 @@ def rows(start: str, value: int, count: int = 3) -> str:
     return "".join(f"{first + timedelta(minutes=minute):%Y-%m-%dT%H:%M:%SZ},{value}\n" for minute in range(count))
 
 
+def changing_rows(start: str, count: int) -> str:
+    """One each minute, which is also its value."""
+    times = (datetime.fromisoformat(start) + timedelta(minutes=minute) for minute in range(count))
+    return "".join(f"{time:%Y-%m-%dT%H:%M:%SZ},{time.minute}\n" for time in times)
+
+
 def keys(stage: Following) -> list[str]:
     stage.run(15)
     return [(record.key or b"").decode() for record in stage.records]
@@ -249,17 +255,96 @@ def test_files_that_grow_in_turns_are_reported_and_one_waits(follow: Follow, has
     assert sorted(row["v"] for row in stage.run(15)) == [4] * 5 + [5] * 5
 
 
+@pytest.mark.parametrize("has_time", [False, True])
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_longer_file_of_idle_rows_is_no_copy(follow: Follow, has_time: bool, is_late: bool) -> None:
+    stage = follow("*.csv", fields=TIME * has_time)
+    stage.append("meter-270108.csv", "t,v\n" + rows("2027-01-08 12:00", 0, 20))
+    stage.run(5 * is_late)
+    stage.append("meter-270109.csv", "t,v\n" + rows("2027-01-08 12:00", 0, 160))
+    assert len(keys(stage)) == 20 * is_late and "two devices (put `{key}` in the pattern" in stage.source.warning
+    edit(stage, "meter-{key}.csv")
+    assert keys(stage)[20:] == ["270109"] * 160 and not (stage.incidents or stage.source.warning)
+
+
+@pytest.mark.parametrize("is_late", [False, True])
 @pytest.mark.parametrize(
     ("start", "count", "stored"),
-    [("2027-01-09 23:59", 3, 123), ("2027-01-09 23:58:58", 3, 123), ("2027-01-09 22:00", 240, 240)],
-    ids=["boundary row", "corrected clock", "cumulative export"],
+    [
+        ("2027-01-09 23:59", 3, 122),
+        ("2027-01-09 23:56", 9, 125),
+        ("2027-01-09 23:58:58", 3, 123),
+        ("2027-01-09 23:56:30", 1, 121),
+        ("2027-01-09 22:00", 240, 240),
+    ],
+    ids=["boundary row", "boundary rows", "jitter", "corrected clock", "cumulative export"],
 )
-def test_successive_files_may_touch_or_repeat_each_other(follow: Follow, start: str, count: int, stored: int) -> None:
+def test_successive_files_may_touch_or_repeat_each_other(
+    follow: Follow, start: str, count: int, stored: int, is_late: bool
+) -> None:
     stage = follow("*.csv", fields=TIME)
-    stage.append("pump-2027-01-09.csv", "t,v\n" + rows("2027-01-09 22:00", 1, 120))
-    stage.run()
-    stage.append("pump-2027-01-10.csv", "t,v\n" + rows(start, 1, count))
+    stage.append("pump-2027-01-09.csv", "t,v\n" + changing_rows("2027-01-09 22:00", 120))
+    stage.run(5 * is_late)
+    stage.append("pump-2027-01-10.csv", "t,v\n" + changing_rows(start, count))
     assert keys(stage) == ["pump"] * stored and not (stage.incidents or stage.source.warning)
+
+
+@pytest.mark.parametrize("order", ["m89", "8m9", "89m", "9m", "m9"])
+@pytest.mark.parametrize("crash_after", [None, 7])
+def test_daily_and_monthly_files_store_each_row_once(follow: Follow, order: str, crash_after: int | None) -> None:
+    stage = follow("*.csv?key=tank", fields=TIME)
+    days = {day: changing_rows(f"2027-01-0{day}", 30) for day in "89"}
+    for part in order:
+        name = "tank_202701.csv" if part == "m" else f"tank_2027010{part}.csv"
+        stage.append(name, "t,v\n" + days.get(part, days["8"] + days["9"]))
+    for _ in range(12):
+        stage.now_s += 1
+        stage.step(crash_after)
+    times = [row["t"] for row in stage.run(15)]
+    assert len(times) == len(set(times)) == 60 and not (stage.incidents or stage.source.warning)
+
+
+def test_files_of_one_key_that_grow_together_store_each_row_once(follow: Follow) -> None:
+    stage = follow("*.csv?key=tank", fields=TIME)
+    names = ["tank_202701.csv", "tank_20270109.csv"]
+    stage.append(names[0], "t,v\n" + changing_rows("2027-01-08", 3))
+    stage.append(names[1], "t,v\n")
+    stage.run()
+    for minute in range(6):
+        names.reverse()
+        for name in names:
+            stage.append(name, changing_rows(f"2027-01-09 00:0{minute}", 1))
+            stage.run(minute % 3)
+    assert [row["v"] for row in stage.run(15)] == [0, 1, 2, *range(6)] and not stage.incidents
+
+
+def test_numbered_files_of_a_stated_key_store_their_boundary_rows_once(follow: Follow) -> None:
+    stage = follow("*.csv?key=tank", fields=TIME)
+    for number in range(40):
+        stage.append(f"log{number}.csv", "t,v\n" + changing_rows(f"2027-01-09 00:{number:02}", 2))
+    assert [row["v"] for row in stage.run(15)] == list(range(41)) and not stage.incidents
+
+
+def test_equal_lines_under_different_headers_are_different_rows(follow: Follow) -> None:
+    stage = follow("{key}/*.csv", fields=TIME)
+    for column in ("flow", "level"):
+        stage.append(f"tank/{column}.csv", f"t,{column}\n" + rows("2027-01-09", 0))
+    assert keys(stage) == ["tank"] * 6 and not stage.incidents
+
+
+def test_equal_rows_differ_if_a_field_has_the_name_of_their_file(follow: Follow) -> None:
+    stage = follow("*.csv?key=tank", fields=(*TIME, ("channel", "$header.file")))
+    for channel in ("flow", "level"):
+        stage.append(f"{channel}.csv", "t,v\n" + rows("2027-01-09", 0))
+    assert keys(stage) == ["tank"] * 6 and not stage.incidents
+
+
+def test_a_file_that_shares_rows_and_then_differs_is_reported(follow: Follow) -> None:
+    stage = follow("*.csv?key=tank", fields=TIME)
+    stage.append("tank_202701.csv", "t,v\n" + changing_rows("2027-01-08 23:58", 9))
+    stage.append("tank_20270109.csv", "t,v\n" + changing_rows("2027-01-09", 5).replace(",2\n", ",99\n"))
+    assert 99 in [row["v"] for row in stage.run(15)]
+    assert ["rows may be repeated" in text for text in stage.incidents] == [True]
 
 
 def test_numbered_files_that_follow_each_other_get_advice(follow: Follow) -> None:

@@ -35,6 +35,16 @@ def line_start(file: BinaryIO, offset: int) -> int:
     return end + 1 if has_second_byte else end
 
 
+def shared_bytes(file: BinaryIO, start: int, other: BinaryIO, other_start: int, count_max: int) -> int:
+    """For how long two files are alike from these offsets on."""
+    for done in range(0, count_max, CHUNK_BYTES):
+        count = min(CHUNK_BYTES, count_max - done)
+        own, others = read_at(file, start + done, count), read_at(other, other_start + done, count)
+        if own != others:
+            return done + next((index for index, (a, b) in enumerate(zip(own, others, strict=False)) if a != b), 0)
+    return count_max
+
+
 @dataclass
 class Chunk:
     """`data` is the content from the offset `start` on, which includes the bytes of the entry's mark.

@@ -33,8 +33,11 @@ class ClockChanges:
         self._report = report
         self.is_needed = False
         self.is_declared = "time" in fields
+        self.time_path: Sequence[object] = ()
         if self.is_declared:
-            self.zone = parse_rule("time", fields["time"]).zone or zone
+            rule = parse_rule("time", fields["time"])
+            self.time_path = rule.path or ()
+            self.zone = rule.zone or zone
             self.is_needed = self.zone.utcoffset(None) is None
             used = {name: text for name, text in fields.items() if name in ("time", FORMAT_FIELD)}
             self._interpreter = Interpreter(used, zone, lambda *_: None, inf)

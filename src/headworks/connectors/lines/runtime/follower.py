@@ -19,10 +19,11 @@ from typing import Any, NamedTuple
 from headworks.connector_api.claims import digest
 from headworks.connectors.lines.runtime.chunks import Chunk, read_chunk
 from headworks.connectors.lines.runtime.clock_changes import ClockChanges
-from headworks.connectors.lines.runtime.keys import Evidence, Keys, Successions
+from headworks.connectors.lines.runtime.keys import ANY_KEY, Evidence, Keys, Successions
 from headworks.connectors.lines.runtime.ledger import BATCH_FILES_MAX, FileEntry, Ledger, Pace, State
 from headworks.connectors.lines.runtime.listing import FilePattern, LogFile, Replaced, is_rotated, name_digest
 from headworks.connectors.lines.runtime.naming import Naming
+from headworks.connectors.lines.runtime.repeats import Neighbour, Repeats
 from headworks.connectors.lines.runtime.rows import Row, RowReader
 from headworks.connectors.lines.runtime.tracker import Tracker
 from headworks.connectors.lines.runtime.turns import DueFile, Turns
@@ -137,6 +138,8 @@ class FileFollower(LiveSource):
         self._uses_names = not ("key" in address.options or "key" in dict(route.spec.fields) or self._naming.is_stated)
         self._twins = Twins(self._naming, self._report_doubt, have_time=self.has_device_time)
         self.clock_changes = ClockChanges(dict(route.spec.fields), self._report_doubt)
+        stores_file_name = any(f"$header.{FILE_HEADER}" in rule for rule in dict(route.spec.fields).values())
+        self._skips_repeats = self.clock_changes.is_declared and not stores_file_name
         self._evidence = Evidence(self._naming, copy(self.reader), self.clock_changes)  # with its own `unmatched`
         self._outage = ""
         self._begin(Ledger(self.checkpoints))
@@ -146,6 +149,7 @@ class FileFollower(LiveSource):
         self._tracker = Tracker(ledger, self._naming, self._report_loss, have_time=self.has_device_time)
         self._keys = Keys(ledger, self._naming, self._evidence, self._report_doubt, uses_names=self._uses_names)
         self._successions = Successions(ledger, self._evidence)
+        self._repeats = Repeats(self._evidence, self._report_doubt)
         self._turns, self.unread = Turns(), {}
         self._waiting_since_s = dict[int, float]()  # of the rows in each chunk
         self._is_awaiting_file = False  # until the next listing
@@ -281,6 +285,7 @@ class FileFollower(LiveSource):
         finally:
             self._list_at = began_s + max(LIST_S, (time.monotonic() - began_s) / LISTING_SHARE_MAX)
         self._keys.update(self._tracker.files)
+        self._repeats.retain(self._tracker.files)
         if self._uses_names:
             self._successions.update(self._tracker.files, self._keys.of)
         self._outage, self._expected_at = "", max(self._list_at, time.monotonic())
@@ -464,10 +469,24 @@ class FileFollower(LiveSource):
         entries = ChainMap({chunk.entry.number: chunk.following for chunk in self._chunks}, self._ledger.entries)
         siblings = [number for number in self._keys.newest(entry.key)[:SIBLINGS_MAX] if number in entries]
         entry = self._twins.advanced(entry, siblings, self._tracker.files, entries)
-        chunk = read_chunk(file, entry, self.reader, self._room(), is_settled=is_settled)
+
+        def read(start: FileEntry, rows_max: int | None) -> Chunk:
+            return read_chunk(file, start, self.reader, rows_max or self._room(), is_settled=is_settled)
+
+        chunk = self._repeats.without_repeats(entry, self._neighbours(entry, entries), read)
+        entry = chunk.entry
         if self.clock_changes.is_needed:
             self.clock_changes.resolve(chunk, entry.pace if entry.pace.time_s else self._earlier_pace(entry, entries))
         return chunk
+
+    def _neighbours(self, entry: FileEntry, entries: Mapping[int, FileEntry]) -> list[Neighbour]:
+        """The files of its key that are closest in age, if their equal rows are the same reading."""
+        numbers = self._keys.newest(ANY_KEY if "key" in self.address.options else entry.key)
+        if not self._skips_repeats or entry.number not in numbers:
+            return []
+        files, rank = self._tracker.files, numbers.index(entry.number)
+        closest = [*numbers[rank + 1 : rank + 1 + SIBLINGS_MAX], *numbers[max(0, rank - SIBLINGS_MAX) : rank]]
+        return [Neighbour(files[number], entries[number]) for number in closest if number in files]
 
     def _earlier_pace(self, entry: FileEntry, entries: Mapping[int, FileEntry]) -> Pace:
         """That of the logger's previous file, since it may rotate within a repeated hour."""

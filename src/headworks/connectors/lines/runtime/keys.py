@@ -5,6 +5,7 @@ only if it agrees with the time of the first or the last rows. That can be a coi
 follow each other. If two overlap in time or grow in turns, they are *contested*, and wait for `{key}`.
 """
 
+import json
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -14,7 +15,7 @@ from functools import lru_cache
 from itertools import islice, pairwise
 from typing import NamedTuple
 
-from headworks.connectors.lines.runtime.chunks import last_chunk, read_chunk
+from headworks.connectors.lines.runtime.chunks import CHUNK_BYTES, last_chunk, mark_at, read_chunk
 from headworks.connectors.lines.runtime.clock_changes import JITTER_S, LATEST_MS, ClockChanges
 from headworks.connectors.lines.runtime.dates import DAY, HOUR, MONTH_NAME, Period, date_parts, disjoint
 from headworks.connectors.lines.runtime.ledger import NO_KEY, FileEntry, Ledger, State
@@ -27,8 +28,11 @@ WITNESSES = 3  # rows from each end of a file, in case one is damaged
 HEAD_BYTES = 4096  # in which most files have their first rows
 TAIL_SIZES = 256, 8192  # the second is for long rows
 RIVALS_MAX = 4  # the newest files of a key, with which a new one is compared
+CORRECTION_SHARE_MAX = 0.05  # of a file's duration, by which a logger's clock may be set back for the next
+ANY_KEY = b""  # in place of a digest
 _NUMBER = re.compile(rf"\d+|{MONTH_NAME}")
 _UNIX_TIME = re.compile(r"(?<![\d.])([12]\d{9})(?:\d{3}){0,3}(?!\d)")
+_ANY_TIME = re.compile(rf"\b\w+[-./]\w+[-./]\d+|\d+(?::\d\d)+(?:[.,]\d+)?(?: ?[AP]M)?|{_UNIX_TIME.pattern}")
 
 
 @lru_cache(2 * FILES_MAX)
@@ -76,31 +80,63 @@ class Evidence:
         """Whether its rows can disprove a date. Raises Replaced or OSError."""
         return bool(self._own_times(self._first_rows(file)))
 
-    def overlap(self, file: LogFile, other: LogFile) -> bool | None:
+    def overlap(self, file: LogFile, other: LogFile, *, grow_in_turns: bool = False) -> bool | None:
         """Whether they have too much time in common for files of one logger. None without times. Raises Replaced.
 
         `tank-20270105.csv` may be a copy of `tank.csv`, and a daily export may repeat the previous one before it goes
-        on. But two dated files that also end together are more likely those of two idle devices.
+        on. But two dated files may be those of two devices if they also end together, or share only idle rows.
+        A short overlap is a correction of the clock, unless the earlier file still grows.
         """
         if not ((own := self.extent(file)) and (others := self.extent(other))):
             return None
         if own.first_row == others.first_row:
             are_dated = self._naming.date_parts(file.name) and self._naming.date_parts(other.name)
-            return bool(are_dated) and abs(own.end - others.end) < HOUR
+            return bool(are_dated) and (abs(own.end - others.end) < HOUR or not self._share_changes(file, other))
         earlier, later = sorted((own, others), key=lambda extent: extent[:2])
-        return earlier.end - later.start >= min(timedelta(seconds=JITTER_S), (earlier.end - earlier.start) / 2)
+        duration = earlier.end - earlier.start
+        jitter = min(timedelta(seconds=JITTER_S), duration / 2)
+        correction = timedelta() if grow_in_turns else min(duration * CORRECTION_SHARE_MAX, HOUR)
+        return earlier.end - later.start >= max(jitter, correction)
+
+    def _share_changes(self, file: LogFile, other: LogFile) -> bool:
+        """Whether more than the time varies in the rows with which both begin. Raises Replaced."""
+        for size in (HEAD_BYTES, CHUNK_BYTES):
+            contents = set[str]()
+            with suppress(OSError):
+                for row, others in zip(self._head(file, size), self._head(other, size), strict=False):
+                    if row.value != others.value:
+                        return False
+                    if not row.fault:
+                        contents.add(self._without_time(row))
+                    if len(contents) > 1:
+                        return True
+        return False
+
+    def _without_time(self, row: Row) -> str:
+        text = (row.value or b"").decode(errors="replace")
+        with suppress(ValueError, RecursionError):
+            if isinstance(fields := json.loads(text), dict):
+                text = str([value for name, value in fields.items() if [name] != list(self._clock.time_path)])
+        return _ANY_TIME.sub("", text)
+
+    def value_at(self, file: LogFile, offset: int) -> bytes | None:
+        """That of the row that begins there. Raises Replaced or OSError."""
+        with file.opened() as opened:
+            entry = FileEntry(0, file.inode, read=mark_at(opened, offset))
+        rows = read_chunk(file, entry, self._reader, 1, is_settled=True).rows
+        return rows[0].value if rows else None
 
     def _extent(self, file: LogFile) -> Extent | None:
         """None if its rows have no times, or are unreadable. Raises Replaced."""
         with suppress(OSError):
             rows = self._first_rows(file)
-            if times := self._moments(file, rows):
+            if times := self.moments(file, rows):
                 tails = (last_chunk(file, self._reader, size).rows[-WITNESSES:] for size in TAIL_SIZES)
-                times += next(filter(None, (self._moments(file, tail) for tail in tails)), [])
+                times += next(filter(None, (self.moments(file, tail) for tail in tails)), [])
                 return Extent(min(times[0], times[-1]), max(times[0], times[-1]), rows[0].value)
         return None
 
-    def _moments(self, file: LogFile, rows: Sequence[Row]) -> list[datetime]:
+    def moments(self, file: LogFile, rows: Sequence[Row]) -> list[datetime]:
         """An undeclared time counts only if it agrees with the name, unlike the date of a calibration."""
         if self._clock.is_declared:
             times_s = (time_s for time_s in self._clock.times_of(rows) if not self._clock.is_repeated(time_s))
@@ -112,9 +148,12 @@ class Evidence:
         return moments
 
     def _first_rows(self, file: LogFile) -> list[Row]:
-        unread = FileEntry(0, file.inode)
-        rows = read_chunk(file._replace(size=min(file.size, HEAD_BYTES)), unread, self._reader, WITNESSES).rows
-        return rows if rows or file.size <= HEAD_BYTES else read_chunk(file, unread, self._reader, WITNESSES).rows
+        rows = self._head(file, HEAD_BYTES, WITNESSES)
+        return rows if rows or file.size <= HEAD_BYTES else self._head(file, CHUNK_BYTES, WITNESSES)
+
+    def _head(self, file: LogFile, size: int, rows_max: int = CHUNK_BYTES) -> list[Row]:
+        head = file._replace(size=min(file.size, size))
+        return read_chunk(head, FileEntry(0, file.inode), self._reader, rows_max).rows
 
     def _times(self, file: LogFile, rows: Sequence[Row]) -> list[Period]:
         """Rows without a declared time were written when their file last changed, or before."""
@@ -275,8 +314,9 @@ class Keys:
         dated = [rival for rival in (number, other) if self._naming.date_parts(self._files[rival].name)]
         if not dated or State.OLD_KEY in self._ledger.entries[number].state:
             return
-        overlap = self._evidence.overlap(self._files[number], self._files[other])
-        if overlap or (overlap is None and writers == [other, number, other]):
+        grow_in_turns = writers == [other, number, other]
+        overlap = self._evidence.overlap(self._files[number], self._files[other], grow_in_turns=grow_in_turns)
+        if overlap or (overlap is None and grow_in_turns):
             names = " and ".join(sorted(self._files[rival].name for rival in (number, other)))
             self._report(
                 f"{names} grow at the same time, so the key {key} may have rows of two devices; "
@@ -305,6 +345,7 @@ class Keys:
             self._by_key = defaultdict(list)
             for entry in sorted(self._ledger.entries.values(), key=self._modified_ns, reverse=True):
                 self._by_key[entry.key].append(entry.number)
+                self._by_key[ANY_KEY].append(entry.number)
         return () if digest == NO_KEY else self._by_key.get(digest, ())
 
     def _modified_ns(self, entry: FileEntry) -> int:

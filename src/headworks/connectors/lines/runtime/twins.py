@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import BinaryIO
 
-from headworks.connectors.lines.runtime.chunks import CHUNK_BYTES, line_start, mark_at, read_at
+from headworks.connectors.lines.runtime.chunks import CHUNK_BYTES, line_start, mark_at, read_at, shared_bytes
 from headworks.connectors.lines.runtime.ledger import FileEntry, Mark, Pace, Pass, State
 from headworks.connectors.lines.runtime.listing import LogFile, is_rotated, original_name
 from headworks.connectors.lines.runtime.naming import Naming
@@ -154,8 +154,4 @@ def _after_shared_rows(file: LogFile, entry: FileEntry, other: LogFile, twin: Fi
 
 
 def _first_difference(file: BinaryIO, other: BinaryIO, start: int, end: int) -> int:
-    for offset in range(start, end, CHUNK_BYTES):
-        own, others = (read_at(opened, offset, min(CHUNK_BYTES, end - offset)) for opened in (file, other))
-        if own != others:
-            return offset + next((index for index, (a, b) in enumerate(zip(own, others, strict=False)) if a != b), 0)
-    return end
+    return start + shared_bytes(file, start, other, start, end - start)
