@@ -46,7 +46,7 @@ class Repeats:
         self, entry: FileEntry, neighbours: Sequence[Neighbour], read: Callable[[FileEntry, int | None], Chunk]
     ) -> Chunk:
         """The next chunk of new rows. `read` takes a limit of rows. Raises Replaced or OSError."""
-        comparisons = self._comparisons.get(entry.number, {})
+        comparisons: Mapping[int, _Comparison] = self._comparisons.get(entry.number, {})
         diverged = {number for number, comparison in comparisons.items() if comparison.has_diverged}
         neighbours = [other for other in neighbours if other.entry.read.offset and other.entry.number not in diverged]
         chunk = read(entry, None)
