@@ -12,7 +12,7 @@ from headworks.model.signals.validity import UNKNOWN, Recovery, Timing
 
 PATH, NODES_PATH, KEEPS_STATES_PATH = "/v1/signals/spans", "/v1/nodes/spans", "/v1/self/stage/spans"
 SAVE_PATH = f"{PATH}/save"
-STAGE_SOURCES_PATH = "/v1/self/stage/sources"
+STAGE_SOURCES_PATH = "/v1/self/spans/input"
 # How a source's records reach a topic: unchanged; each as one record, possibly with another key; or in any other way.
 Derivation = Literal["copied", "mapped", "reduced"]
 DERIVATIONS: tuple[Derivation, ...] = ("copied", "mapped", "reduced")
