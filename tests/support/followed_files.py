@@ -41,6 +41,9 @@ class Following:
     def time_ns(self) -> int:
         return round(self.now_s * 1000) * 10**6
 
+    def is_home_migrated(self) -> bool:
+        return True
+
     def recall_all(self) -> dict[str, str]:
         return dict(self.facts)
 

@@ -40,6 +40,12 @@ def recall_all() -> dict[str, str]:
         return {}
 
 
+def is_home_migrated() -> bool:
+    """Whether the previous release can no longer take over, so that new formats may be written. Raises Unavailable."""
+    endpoint = Endpoint(patience_s=RETRY_TIMEOUT_S)
+    return not (endpoint.path and endpoint.token) or bool(json.loads(call(endpoint, "GET", PATH)).get("is_migrated"))
+
+
 def remember(key: str, value: str) -> None:
     """Store a value. Repeating a call is cheap."""
     facts = current_run().facts

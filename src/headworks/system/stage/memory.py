@@ -47,8 +47,13 @@ def load(home: Path) -> dict[str, dict[str, str]]:
     return stages
 
 
-def store(home: Path, stage: str, entries: Mapping[str, str], declared: Container[str]) -> None:
-    """Add entries durably, and drop those of stages that are no longer declared."""
+def store(
+    home: Path, stage: str, entries: Mapping[str, str], declared: Container[str], *, may_append: bool = False
+) -> None:
+    """Add entries durably, and drop those of stages that are no longer declared.
+
+    Up to home format 8, the file has a single line, so do not pass `may_append` while an update can roll back.
+    """
     global _written
     path = home / Layout.STAGE_MEMORY
     with _lock:
@@ -56,6 +61,8 @@ def store(home: Path, stage: str, entries: Mapping[str, str], declared: Containe
         try:
             if written is None or written.version != _version(path):
                 written = _Written(_version(path), load(home), 0)
+            if not may_append:
+                written = written._replace(room_bytes=0)
             if not entries.items() <= written.stages.get(stage, {}).items():
                 written = _with_change(path, written, stage, entries, declared)
         except OSError as error:

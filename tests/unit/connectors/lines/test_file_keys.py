@@ -14,6 +14,7 @@ from headworks.connector_api.claims import digest
 from headworks.connector_api.registry import SOURCES, parse_address
 from headworks.connectors.lines.runtime import listing
 from headworks.connectors.lines.runtime.samples import preview
+from headworks.errors import Unavailable
 from headworks.model.stage.positions import Position
 from support.followed_files import Following
 from support.routes import source_at
@@ -444,3 +445,13 @@ def test_a_position_of_0_6_0_keeps_its_keys_and_offsets(follow: Follow) -> None:
         stage.run(15)
     assert keys(stage) == ["meter", "pump-27-01-15", "tank", "tank", "meter", "meter-201107"]
     assert [row["v"] for row in stage.run()] == [4, 5, 6, 7, 8, 9] and not stage.incidents
+
+
+def test_a_position_keeps_its_older_format_while_an_update_can_roll_back(follow, monkeypatch):
+    stage, older = follow("*.csv", fields=TIME), {0: Position(0, "files=1&at=1800000016004&base=0.&changed=")}
+    with monkeypatch.context() as on_trial:
+        on_trial.setattr(stage, "is_home_migrated", lambda: False)
+        with pytest.raises(Unavailable, match="may still roll back"):
+            stage.source.resume(older)
+        assert stage.source.resume({}) == {0: Position(0)}
+    assert stage.source.resume(older) == older

@@ -22,7 +22,7 @@ def test_changes_are_appended_until_the_file_has_doubled(tmp_path: Path, path: P
     written_bytes = 0
     for number in range(300):
         before = path.read_bytes()
-        memory.store(tmp_path, "b", {"small": f"{number:01000}"}, STAGES)
+        memory.store(tmp_path, "b", {"small": f"{number:01000}"}, STAGES, may_append=True)
         after = path.read_bytes()
         written_bytes += len(after.removeprefix(before))
         assert len(after) < 210_000
@@ -30,10 +30,16 @@ def test_changes_are_appended_until_the_file_has_doubled(tmp_path: Path, path: P
     assert memory.load(tmp_path) == {"a": {"large": "x" * 100_000}, "b": {"small": f"{299:01000}"}}
 
 
+def test_the_previous_release_can_read_the_file_until_the_home_is_migrated(tmp_path: Path, path: Path) -> None:
+    for key in "xyz":
+        memory.store(tmp_path, "a", {key: "1"}, STAGES)
+    assert json.loads(path.read_text()) == {"a": dict.fromkeys("xyz", "1")}
+
+
 def test_a_torn_change_loses_no_other(tmp_path: Path, path: Path) -> None:
     path.write_text(json.dumps({"a": {"old": "1"}}))
     for key in ("kept", "also kept", "torn"):
-        memory.store(tmp_path, "a", {key: "2"}, STAGES)
+        memory.store(tmp_path, "a", {key: "2"}, STAGES, may_append=True)
     path.write_bytes(path.read_bytes()[:-3])
     memory.store(tmp_path, "b", {"new": "3"}, STAGES)
     assert memory.load(tmp_path) == {"a": {"old": "1", "kept": "2", "also kept": "2"}, "b": {"new": "3"}}

@@ -186,7 +186,11 @@ class FileFollower(LiveSource):
 
     def resume(self, known: Mapping[int, Position]) -> dict[int, Position]:
         position = known.get(0, Position(0))
-        self._begin(Ledger(self.checkpoints, position.note))
+        ledger = Ledger(self.checkpoints, position.note)
+        if ledger.has_older_format and not memory.is_home_migrated():
+            hint = "the files are read once the update has passed its trial; after a rollback, restart the stage"
+            raise Unavailable("cannot convert the position while Headworks may still roll back", hint=hint)
+        self._begin(ledger)
         self.connection = Connection()
         if self._ledger.is_damaged:
             self._report_loss("the list of read files does not match the position, so rows may be missing or repeated")

@@ -124,6 +124,7 @@ class Ledger:
         self.is_damaged = False
         match = _NOTE.fullmatch(note)
         self.is_new = match is None
+        self.has_older_format = match is not None and match[4] is None
         if match is not None:
             self.at_ms, self._generation, self._digest = int(match[1]), int(match[2]), match[3]
             self.pattern = match[4] or ""

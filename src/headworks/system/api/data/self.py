@@ -17,6 +17,7 @@ from headworks import names
 from headworks.connector_api.registry import parse_address
 from headworks.core.releases.deployed_apps import release_of
 from headworks.errors import NotFound, Unavailable
+from headworks.model.home_format import FORMAT
 from headworks.model.specs import UnitSpec
 from headworks.model.stage.home import StageHome
 from headworks.model.stage.specs import group_of, is_topic
@@ -126,16 +127,18 @@ def _stage_home(context: ApiContext, unit: UnitSpec) -> StageHome:
 
 
 class StageMemory(msgspec.Struct, frozen=True):
-    """Body and response of /v1/self/stage/memory."""
+    """Body and response of /v1/self/stage/memory. Unless the home `is_migrated`, an update may still roll back."""
 
     entries: dict[str, str]
+    is_migrated: bool = False
 
 
 @endpoint("GET", "/v1/self/stage/memory")
 async def recall(context: ApiContext, http: Http) -> StageMemory:
     """Get the facts that the calling stage keeps in the home."""
     name = _position_name(context, http)
-    return StageMemory((await asyncio.to_thread(stage_memory.load, Path(context.home))).get(name, {}))
+    stages = await asyncio.to_thread(stage_memory.load, Path(context.home))
+    return StageMemory(stages.get(name, {}), _is_migrated(context))
 
 
 @endpoint("POST", "/v1/self/stage/memory", body=StageMemory)
@@ -143,8 +146,13 @@ async def remember(context: ApiContext, http: Http) -> Done:
     """Store facts of the calling stage in the home."""
     name, body = _position_name(context, http), await body_of(http, StageMemory, MEMORY_BYTES_MAX)
     declared = known_stages(context.controller.state)
-    await asyncio.to_thread(stage_memory.store, Path(context.home), name, body.entries, declared)
+    home, may_append = Path(context.home), _is_migrated(context)
+    await asyncio.to_thread(stage_memory.store, home, name, body.entries, declared, may_append=may_append)
     return Done()
+
+
+def _is_migrated(context: ApiContext) -> bool:
+    return context.store.limits.format >= FORMAT
 
 
 def _position_name(context: ApiContext, http: Http) -> str:
