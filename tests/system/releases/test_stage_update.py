@@ -124,6 +124,38 @@ def test_stages_keep_their_results_through_a_failed_trial_and_an_update(tmp_path
         assert "nothing to change" in current_hw(here, "plan").good().out
 
 
+@pytest.mark.slow
+def test_a_followed_file_is_read_once_through_a_failed_trial_and_an_update(tmp_path: Path) -> None:
+    versions.present(tmp_path / "present")
+    wheel = versions.build(tmp_path / "present", "0.6.99", tmp_path)
+    with released_site(tmp_path) as here:
+        log = here.folder / "meter-201105.csv"
+
+        def append_and_restart(number: int) -> None:
+            here.hw("stop", "log").good()
+            log.write_text(f"{log.read_text()}{number},1\n")
+            here.hw("start", "log").good()
+
+        def stored() -> list[int]:
+            return [value["n"] for value in values(bootstrap_of(str(here.home), "embedded"), "lines")]
+
+        log.write_text("n,v\n0,1\n")
+        start_released(here, f"{UNITS}  log: {{from: 'file:*.csv', to: lines}}\n")
+        wait_for(stored)
+        here.hw("self-update", str(wheel), "--healthy-for", "1h", "-d", env=offline()).good()
+        wait_for(lambda: here.hw("status", "--json").json["version"] == "0.6.99", "the version on trial")
+        append_and_restart(1)
+        wait_for(lambda: "may still roll back" in here.hw("logs", "log").out, "the stage to wait")
+        replace_broker(here, "rollback", "headworks")
+        append_and_restart(2)
+        wait_for(lambda: 2 in stored())
+        replace_broker(here, "self-update", str(wheel), "--healthy-for", "0")
+        append_and_restart(3)
+        wait_for(lambda: 3 in stored())
+        assert stored() == [0, 1, 2, 3]
+        assert set(here.hw("topic", "tail", "lines").good().out.split()) & {"meter", "meter-201105"} == {"meter"}
+
+
 def current_hw(here: Site, *arguments: str) -> Done:
     """Run the command of this version on a site of the previous release."""
     released, here.program = here.program, (HW,)
