@@ -455,3 +455,26 @@ def test_a_position_keeps_its_older_format_while_an_update_can_roll_back(follow,
             stage.source.resume(older)
         assert stage.source.resume({}) == {0: Position(0)}
     assert stage.source.resume(older) == older
+
+
+def test_rows_that_are_read_after_a_stall_precede_those_written_during_it(follow, monkeypatch):
+    stage = follow("*.csv")
+    stage.append("tank.csv", "n,v\n0,1\n")
+    stage.run()
+    stage.append("tank.csv", "1,1\n")
+    read_chunks = stage.source._read_chunks
+
+    def stall():
+        stage.now_s += 10
+        stage.append("tank.csv", "2,1\n")
+        stage.now_s += 30
+        read_chunks()
+
+    with monkeypatch.context() as stalling:
+        stalling.setattr(stage.source, "_read_chunks", stall)
+        stage.now_s += 1
+        stage.step()
+    stage.restart(60)
+    assert [row["n"] for row in stage.run()] == [0, 1, 2]
+    times_ms = [record.timestamp_ms for record in stage.records]
+    assert times_ms == sorted(times_ms)

@@ -162,6 +162,7 @@ class FileFollower(LiveSource):
         self._known = set[int]()  # the entries that had a file at the last listing
         self._backlogs = dict[int, _Backlog]()
         self._list_at = self._commit_at = -inf
+        self._listed_ms = 0  # the time of rows without one; after a stall, the present would follow that of later rows
         self._expected_at: float | None = None  # the time of the next listing, unless there is an outage
         self._has_more = True
         self._next_connection: Connection | None = None  # until it is known what the outage has lost
@@ -240,8 +241,8 @@ class FileFollower(LiveSource):
         if self._ledger.note({chunk.entry.number: chunk.following for chunk in self._chunks}) == position.note:
             return None
         self._make_room()
-        self._ledger.at_ms = now_ms = time.time_ns() // 1_000_000
-        records = [record for chunk in self._chunks for record in self._records(chunk, now_ms)]
+        self._ledger.at_ms = time.time_ns() // 1_000_000
+        records = [record for chunk in self._chunks for record in self._records(chunk)]
         self._pending = [record._replace(offset=offset) for offset, record in enumerate(records, position.offset)]
         if records and not self._has_more:
             self._commit_at = time.monotonic() + self.interval_s
@@ -265,6 +266,7 @@ class FileFollower(LiveSource):
     def _list(self) -> bool:
         """Whether the tracker has the current files."""
         began_s = time.monotonic()
+        self._listed_ms = time.time_ns() // 1_000_000
         if self._expected_at is None:
             is_known = 0 < self._ledger.at_ms <= time.time() * 1000
             outage_s = time.time() - self._ledger.at_ms / 1000 if is_known else UNKNOWN_OUTAGE_S
@@ -507,7 +509,7 @@ class FileFollower(LiveSource):
             )
             self._ledger.put(entry.with_state(State.REPORTED))
 
-    def _records(self, chunk: Chunk, now_ms: int) -> Sequence[Record]:
+    def _records(self, chunk: Chunk) -> Sequence[Record]:
         backlog = self._backlogs.get(chunk.entry.number, _Backlog())
         old = [row for row in chunk.rows if chunk.start + row.end <= backlog.size]
         if backlog.time_ms and len(old) >= BACKLOG_ROWS_MIN:
@@ -515,8 +517,8 @@ class FileFollower(LiveSource):
             self.time_notices.add("backlog", f"{text}, which distorts windows; declare their `time` in `fields`")
         key = self._key_of(chunk.entry.number)
         records = [
-            *self.records_of(chunk.file, old, backlog.time_ms or now_ms, backlog.headers, key),
-            *self.records_of(chunk.file, chunk.rows[len(old) :], now_ms, (), key),
+            *self.records_of(chunk.file, old, backlog.time_ms or self._listed_ms, backlog.headers, key),
+            *self.records_of(chunk.file, chunk.rows[len(old) :], self._listed_ms, (), key),
         ]
         return self.as_queued(records, self._waiting_since_s[chunk.entry.number])
 
