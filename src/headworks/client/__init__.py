@@ -133,14 +133,22 @@ class Client:
         return cast(Shape, self.call(method, target, body, **options))
 
     def exchange(
-        self, method: str, target: str, body: bytes | None = None, *, timeout_s: float | None = None
+        self,
+        method: str,
+        target: str,
+        body: bytes | None = None,
+        *,
+        timeout_s: float | None = None,
+        headers: Mapping[str, str] | None = None,
     ) -> tuple[int, bytes]:
         """Return the status and body of a request. If it may have taken effect, it is retried only if idempotent."""
         system_wait, path = SystemWait(self.home, self._outage_s, self._notify), str(self.home / Layout.SYSTEM_SOCKET)
         read_s = timeout_s or self._read_timeout_s
         while True:
             try:
-                return exchange(path, method, target, body or b"", timeout_s=read_s, is_away=system_wait.silent)
+                return exchange(
+                    path, method, target, body or b"", timeout_s=read_s, is_away=system_wait.silent, headers=headers
+                )
             except Unavailable as error:
                 is_unsafe = method != "GET" and not target.startswith(IDEMPOTENT_PATHS)
                 if system_wait.over or (is_unsafe and "unsent" not in error.detail):

@@ -8,7 +8,7 @@ process looks the same as an absent one, so `SystemWait` (`__init__.py`) asks bo
 
 import json
 import socket
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextvars import ContextVar
 from typing import Any
 
@@ -55,11 +55,11 @@ def exchange(
     *,
     timeout_s: float = 10.0,
     is_away: Callable[[], bool] = lambda: False,
+    headers: Mapping[str, str] | None = None,
 ) -> tuple[int, bytes]:
     """Return the response's status and body, or raise Unavailable. For `is_away`, see `http_client.exchange`."""
-    message = http_client.request(
-        method, Acting.target(target), body, origin="" if method == "GET" else origin_header()
-    )
+    origin = {} if method == "GET" else {http_client.ORIGIN_HEADER: origin_header()}
+    message = http_client.request(method, Acting.target(target), body, headers={**origin, **(headers or {})})
     with connect(path, timeout_s) as connection:
         try:
             return http_client.exchange(connection, message, timeout_s, is_away)

@@ -59,6 +59,7 @@ from headworks.model.limits import CONSOLE_SESSION_S
 from headworks.model.signals.catalog import parse_query
 from headworks.model.supervision.unit_list import UnitQuery, select
 from headworks.names import EVERY
+from headworks.roles import INCLUDED_ROLES
 
 TABS_MAX = 200
 AUTH_TIMEOUT_S = 0.5  # after this, the page is served without its user, and requests `session` itself
@@ -270,6 +271,7 @@ class Application:
         return {
             "name": visitor.name,
             "role": visitor.role,
+            "roles": INCLUDED_ROLES.get(visitor.role, ()),
             "version": version,
             "zone": zone,
             "zone_fixed": self._is_zone_fixed,

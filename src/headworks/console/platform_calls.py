@@ -21,8 +21,8 @@ from headworks.client.grant import acting_as
 from headworks.console import output
 from headworks.console.authentication import Visitor
 from headworks.console.secret_filter import SecretFilter
-from headworks.errors import Denied, Refused
-from headworks.foundation.http_client import with_query
+from headworks.errors import Denied, Refused, Unavailable
+from headworks.foundation.http_client import REQUEST_KEY_HEADER, SEEN_AT_HEADER, with_query
 from headworks.names import EVERY
 
 FILE = re.compile(r"v1/records/[^/]+/\d+/\d+")  # raw bytes, with secrets redacted
@@ -103,8 +103,16 @@ async def change(client: Client, http: Request, visitor: Visitor) -> Response:
     body = await _content(http)
     node = http.query_params.get("node") if path == "v1/requests" else None
     target = with_query(f"/{_quoted(path)}", {"node": node})
-    with acting_as(visitor.credential):
-        status, result = await asyncio.to_thread(client.exchange, "POST", target, body, timeout_s=CHANGE_S + REMOTE_S)
+    headers = {name: http.headers.get(name, "") for name in (REQUEST_KEY_HEADER, SEEN_AT_HEADER)}
+    try:
+        with acting_as(visitor.credential):
+            status, result = await asyncio.to_thread(
+                client.exchange, "POST", target, body, timeout_s=CHANGE_S + REMOTE_S, headers=headers
+            )
+    except Unavailable as error:
+        if "unsent" not in error.detail:
+            error.code = "no_answer"  # the change may have been made
+        raise
     return Response(result, 202 if status == OK else status, media_type="application/json")
 
 

@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     from asyncio import StreamReader
 
 ORIGIN_HEADER = "headworks-origin"  # see `client/change_origin.py`
+REQUEST_KEY_HEADER = "Idempotency-Key"  # see `system/api/events/repetitions.py`
+SEEN_AT_HEADER = "Headworks-Seen-At"  # see `system/changes/conflicts.py`
 RESPONSE_BYTES_MAX = 1 << 30
 HEAD_BYTES_MAX = LINE_BYTES_MAX = 1 << 16
 PART_BYTES = 1 << 18
@@ -40,12 +42,13 @@ def with_query(path: str, query: Mapping[str, Any]) -> str:
     return f"{path}?{urlencode(parameters, doseq=True, errors='surrogateescape')}" if parameters else path
 
 
-def request(method: str, target: str, body: bytes = b"", token: str = "", origin: str = "") -> bytes:
-    """Encode a request. Units and sessions authenticate with `token`."""
+def request(
+    method: str, target: str, body: bytes = b"", token: str = "", headers: Mapping[str, str] | None = None
+) -> bytes:
+    """Encode a request. Units and sessions authenticate with `token`. Empty `headers` are omitted."""
     authorization = {"Authorization": f"Bearer {token}"} if token else {}
     fields = {"Host": "headworks", "Connection": "close", "Content-Length": len(body), **authorization}
-    if origin:
-        fields[ORIGIN_HEADER] = origin
+    fields.update({name: value for name, value in (headers or {}).items() if value})
     return request_head(method, target, fields) + body
 
 

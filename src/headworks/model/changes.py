@@ -91,7 +91,7 @@ class ChangeRecord(Struct, omit_defaults=True):
     """An entry of the change history, filled in while the change is made.
 
     `account` is the authenticated caller if `by` is only reported by the client. `omitted` counts the settings that did
-    not fit into `plan`.
+    not fit into `plan`. `key` is the request's `Idempotency-Key`.
     """
 
     id: str
@@ -108,3 +108,4 @@ class ChangeRecord(Struct, omit_defaults=True):
     git: GitRevision | None = None
     plan: list[SettingChange] = []
     omitted: int = 0
+    key: str = ""

@@ -1,8 +1,8 @@
 // The buttons of an alert or a device: acknowledge, silence and retire. Each calls `done` after its change.
 
-import { button, confirm, report, shellLine } from "./actions.js";
-import { post } from "./connection.js";
-import { command, h, many, short, when } from "./parts.js";
+import { act, button } from "./act.js";
+import { shellLine } from "./actions.js";
+import { h, many, short, when } from "./parts.js";
 import { escapeGlob } from "./trends/state.js";
 import { timeField, timeWord } from "./times.js";
 
@@ -11,40 +11,45 @@ const UNITS = { s: ["seconds", 1], m: ["minutes", 60], h: ["hours", 3600], d: ["
 
 const nameOf = ({ rule, key, about }) => (rule ? `${rule}${key && ` on ${key}`}` : short(about));
 const withNote = (line, note) => (note ? `${line} ${shellLine(["--note", note])}` : line);
-export const noteInput = () => h("input", { maxlength: NOTE_CHARS_MAX, autocomplete: "off" });
+const noteInput = (more) => h("input", { maxlength: NOTE_CHARS_MAX, autocomplete: "off", ...more });
+const RESPONDER = { needs: "responder" };
 
-/** A confirmation with a note. `line` returns the command for the current state of `fields`. */
-function askWithNote({ fields, line, ...texts }, then) {
-  const note = noteInput();
-  const shown = h("div", {}, command(line()));
-  const update = () => shown.replaceChildren(command(withNote(line(), note.value.trim())));
-  confirm({ ...texts, line: shown, body: h("div", { class: "fields", oninput: update, onchange: update }, fields, h("label", {}, "Note (visible to everyone)", note)) }, () => then(note.value.trim()));
+/** An action with a note, which its `run` receives after the attempt. */
+function actWithNote({ fields, line, run, ...action }) {
+  const input = noteInput();
+  const note = () => input.value.trim();
+  act({ ...action, fields: [fields, h("label", {}, "Note (visible to everyone)", input)], line: () => withNote(line(), note()), run: (attempt) => run(attempt, note()) });
 }
 
 const ACKNOWLEDGED = "Reminders and escalation stop, and other users see that you have taken over.";
 
-/** With `note`, an input on the page, the button needs no confirmation. */
-export function acknowledge(alert, done, { note, ...more } = {}) {
-  const name = nameOf(alert), line = shellLine(["hw", "alert", "ack", short(alert.about)]);
-  const send = (body) => report(name, async () => {
-    const response = await post(`v1/alerts/${encodeURIComponent(alert.about)}`, body);
-    return response.taken_by ? `Acknowledged the alert for ${name}` : `The alert for ${name} is no longer acknowledged`;
-  }).then(done);
-  if (alert.taken_by) return button("Unacknowledge", `${line} --release`, () => send({ release: true }));
-  const ask = () => askWithNote({ title: `Acknowledge ${name}`, label: "Acknowledge", text: ACKNOWLEDGED, line: () => line }, (text) => send({ note: text }));
-  return button("Acknowledge", line, note ? () => send({ note: note.value.trim() }) : ask, more);
+export function acknowledge(alert, done, more = {}) {
+  const name = nameOf(alert), line = shellLine(["hw", "alert", "ack", short(alert.about)]), path = `v1/alerts/${encodeURIComponent(alert.about)}`;
+  if (alert.taken_by) {
+    return button("Unacknowledge", `${line} --release`, () => act({ title: `Unacknowledge ${name}`, label: "Unacknowledge", text: "Reminders and escalation resume.", line: `${line} --release`, done,
+      run: ({ send }) => send(path, { release: true }).then(() => `The alert for ${name} is no longer acknowledged`) }), RESPONDER);
+  }
+  return button("Acknowledge", line, () => actWithNote({ title: `Acknowledge ${name}`, label: "Acknowledge", text: ACKNOWLEDGED, line: () => line, done,
+    run: ({ send }, note) => send(path, { note }).then(() => `Acknowledged the alert for ${name}`) }), { ...RESPONDER, ...more });
 }
 
 /** `load` resolves to the alerts. Those that arrive while the dialog is open stay unacknowledged. */
 export const acknowledgeAll = (load, done, label = "Acknowledge all") => button(label, "hw alert ack", async () => {
   const ids = (await load()).filter((alert) => alert.raised_at && !alert.taken_by).map((alert) => alert.about);
-  askWithNote({ title: `Acknowledge ${many(ids.length, "alert")}`, label: "Acknowledge", text: ACKNOWLEDGED, line: () => "hw alert ack PATTERN" }, (note) => report("Acknowledge", async () => {
-    const { alerts, missing } = await post("v1/acknowledgements", { alerts: ids, note });
+  actWithNote({ title: `Acknowledge ${many(ids.length, "alert")}`, label: "Acknowledge", text: ACKNOWLEDGED, line: () => "hw alert ack PATTERN", done, run: async ({ send }, note) => {
+    const { alerts, missing } = await send("v1/acknowledgements", { alerts: ids, note });
     return `Acknowledged ${many(alerts.length, "alert")}${missing.length ? `; ${missing.length} could not be found` : ""}`;
-  }).then(done));
-});
+  } });
+}, RESPONDER);
 
-const exceptOn = ({ unreachable = [] }) => (unreachable.length ? `; not yet on ${unreachable.map(({ node }) => node).join(", ")}` : "");
+export function addNote(episodeId, done) {
+  const line = (text) => shellLine(["hw", "alert", "note", episodeId, text || "TEXT"]);
+  return button("Add note …", line(), () => {
+    const input = noteInput({ required: true });
+    act({ title: "Add a note", label: "Add note", text: "Everyone can read it, and it cannot be changed.", fields: h("label", {}, "Note", input), line: () => line(input.value.trim()), done,
+      run: ({ send }) => send(`v1/episodes/${encodeURIComponent(episodeId)}/notes`, { note: input.value.trim() }).then(() => "Added the note") });
+  }, RESPONDER);
+}
 
 /** The choices for an alert or a device, as `[label, pattern, exact]`. */
 const scopesOf = ({ key, rule, about }) => [
@@ -71,24 +76,24 @@ function askToSilence(subject, done) {
   };
   const fields = [h("label", {}, scopes.length ? "Scope" : "Pattern for devices, units or alert IDs", choice), h("div", { class: "pair" }, h("label", {}, "Duration", amount), unit),
     h("details", {}, h("summary", {}, "Start later"), timeField("Start", null, (at) => { from_at = at; }))];
-  askWithNote({ title: "Silence notifications", label: "Silence", text: "Alerts stay visible, and are sent again if they outlast the silence.", fields, line }, (note) => report("Silence", async () => {
-    const response = await post("v1/silences", { ...request(), note });
-    return `Silenced ${response.silence.pattern === subject.about ? nameOf(subject) : short(response.silence.pattern)} until ${when(response.silence.until_at)}${exceptOn(response)}`;
-  }).then(done));
+  actWithNote({ title: "Silence notifications", label: "Silence", text: "Alerts stay visible, and are sent again if they outlast the silence.", fields, line, done, run: async ({ send }, note) => {
+    const response = await send("v1/silences", { ...request(), note });
+    return `Silenced ${response.silence.pattern === subject.about ? nameOf(subject) : short(response.silence.pattern)} until ${when(response.silence.until_at)}`;
+  } });
 }
 
 /** `subject`: an alert, `{ key, labels }` for a device, `{ selectors }` for several, or `{}` to ask for a pattern. */
-export const silence = (subject, done) => button("Silence …", shellLine(["hw", "alert", "silence", subject.about || subject.key || "PATTERN"]), () => askToSilence(subject, done));
+export const silence = (subject, done) => button("Silence …", shellLine(["hw", "alert", "silence", subject.about || subject.key || "PATTERN"]), () => askToSilence(subject, done), RESPONDER);
 
 export function endSilence({ id, pattern }, done) {
   const line = shellLine(["hw", "alert", "unsilence", id]);
-  const end = () => report("End silence", async () => `Ended the silence of ${short(pattern)}${exceptOn(await post(`v1/silences/${encodeURIComponent(id)}`, {}))}`).then(done);
-  return button("End silence", line, () => confirm({ title: `End the silence of ${short(pattern)}`, label: "End silence", text: "Its open alerts are sent again.", line: command(line) }, end));
+  return button("End silence", line, () => act({ title: `End the silence of ${short(pattern)}`, label: "End silence", text: "Its open alerts are sent again.", line, done,
+    run: ({ send }) => send(`v1/silences/${encodeURIComponent(id)}`).then(() => `Ended the silence of ${short(pattern)}`) }), RESPONDER);
 }
 
 export function retire(key, done) {
   const line = shellLine(["hw", "alert", "retire", key]);
   const text = "Its alarms end, and it leaves the device list until it sends again. Its history is kept.";
-  return button("Retire …", line, () => askWithNote({ title: `Retire ${key}`, label: "Retire", text, line: () => line },
-    (note) => report(`Retire ${key}`, async () => `Retired ${key}${exceptOn(await post("v1/retirements", { key, note }))}`).then(done)));
+  return button("Retire …", line, () => actWithNote({ title: `Retire ${key}`, label: "Retire", text, line: () => line, done,
+    run: ({ send }, note) => send("v1/retirements", { key, note }).then(() => `Retired ${key}`) }));
 }

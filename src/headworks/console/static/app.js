@@ -2,10 +2,12 @@
 // a page.
 
 import { connect, isLost, isOutdated, isRefused, known, loadMe, loadZones, logIn, logOut, now, on, setLive } from "./connection.js";
-import { notice, updateButtons } from "./actions.js";
+import { updateButtons } from "./act.js";
 import { remembered } from "./choices.js";
+import { Dialog, faultText } from "./dialog.js";
 import { showKeys } from "./keys.js";
 import { lastSeen, lostNodes } from "./nodes.js";
+import { Notice } from "./notices.js";
 import { PAGES } from "./pages.js";
 import { clock, command, count, h, s, span, time, zone } from "./parts.js";
 import { patch } from "./patch.js";
@@ -215,7 +217,7 @@ addEventListener("keydown", (event) => {
 
 /** The choice is stored in a cookie, so that the server sends that zone's transitions with the page. */
 async function chooseZone() {
-  const all = await loadZones().catch((fault) => notice("Time zone").fail(fault.message, fault.hint));
+  const all = await loadZones().catch((fault) => new Notice().show("bad", faultText(fault)));
   if (!all || document.querySelector("dialog[open]")) return;
   const choice = h("select", {}, h("option", { value: "" }, `Platform default (${all.default})`),
     all.zones.map((name) => h("option", { selected: name === known.zone && name !== all.default }, name)));
@@ -223,11 +225,7 @@ async function chooseZone() {
     document.cookie = `zone=${choice.value}; max-age=${choice.value ? YEAR_S : 0}; samesite=strict`;
     location.reload();
   };
-  const dialog = h("dialog", { "aria-label": "Time zone", onclose: () => dialog.remove() }, h("form", { method: "dialog", onsubmit: use },
-    h("h2", {}, "Time zone"), h("label", {}, "Show times in", choice), h("p", { class: "soft" }, "The setting is saved in this browser and does not affect schedules."),
-    h("div", { class: "tools end" }, h("button", { type: "button", onclick: () => dialog.close() }, "Cancel"), h("button", { class: "first" }, "Apply"))));
-  document.body.append(dialog);
-  dialog.showModal();
+  new Dialog("Time zone", [h("label", {}, "Show times in", choice), h("p", { class: "soft" }, "The setting is saved in this browser and does not affect schedules.")], { label: "Apply", run: use });
 }
 
 function drawClock() {

@@ -75,9 +75,8 @@ async function call(path, options) {
   let answer;
   try {
     answer = await fetch(path, { credentials: "same-origin", signal: AbortSignal.timeout(ANSWER_MS), ...options });
-  } catch (error) {
-    const fault = new Fault({ message: "The console is not responding.", hint: "Retrying automatically.", code: "no_answer" });
-    throw Object.assign(fault, { timedOut: error.name === "TimeoutError" });
+  } catch {
+    throw new Fault({ message: "The console is not responding.", code: "no_answer" });
   }
   let body = {};
   try {
@@ -93,15 +92,13 @@ async function call(path, options) {
 
 /** Query the platform's API: `get("v1/units")`. */
 export const get = (path) => read(`api/${path}`);
-/** Post to the platform's API: `post("v1/requests", {…})`. */
-export const post = (path, body) => call(`api/${path}`, { method: "POST", body: JSON.stringify(body) });
+/** Post to the platform's API. Changes go through `act.js`. */
+export const post = (path, body, headers = {}) => call(`api/${path}`, { method: "POST", body: JSON.stringify(body), headers });
 
 /** A page of the alert list. `query` is as in `console/alert_list.py`. */
 export const loadAlerts = (query) => read(`alerts?${new URLSearchParams({ query: JSON.stringify(query) })}`);
 /** Sample the records of a stage: `{ stage, input }`. */
 export const preview = (body) => call("preview", { method: "POST", body: JSON.stringify(body) });
-/** Redrive dead letters: `{ topic, skip_undeliverable }`. */
-export const redrive = (body) => call("redrive", { method: "POST", body: JSON.stringify(body) });
 
 /** The time zones that a user can choose. */
 export const loadZones = () => call("zones");

@@ -1,5 +1,6 @@
 // Keyboard shortcuts.
 
+import { Dialog } from "./dialog.js";
 import { h } from "./parts.js";
 
 const KEYS = [
@@ -9,9 +10,5 @@ const KEYS = [
 
 export function showKeys() {
   if (document.querySelector("dialog[open]")) return;
-  const dialog = h("dialog", { "aria-label": "Keyboard", onclose: () => dialog.remove() }, h("form", { method: "dialog" }, h("h2", {}, "Keyboard"),
-    h("dl", { class: "pairs" }, KEYS.map(([key, text]) => [h("dt", {}, key.split(" ").map((name) => h("kbd", {}, name))), h("dd", {}, text)])),
-    h("div", { class: "tools end" }, h("button", { class: "first" }, "Close"))));
-  document.body.append(dialog);
-  dialog.showModal();
+  new Dialog("Keyboard", h("dl", { class: "pairs" }, KEYS.map(([key, text]) => [h("dt", {}, key.split(" ").map((name) => h("kbd", {}, name))), h("dd", {}, text)])));
 }

@@ -1,8 +1,9 @@
 // Pauses and resumes all schedules. All users see the reason.
 
-import { button, carryOut, confirm, quoted } from "./actions.js";
+import { act, button } from "./act.js";
+import { carryOut, quoted } from "./actions.js";
 import { get, known, nodeOf } from "./connection.js";
-import { command, h, time } from "./parts.js";
+import { h, time } from "./parts.js";
 
 const REASON_CHARS_MAX = 200;
 let everywhere = true; // whether the schedules of all nodes are paused
@@ -27,19 +28,16 @@ export const pauseOf = (name) => known.paused.get(name.replace(/\.\d+(?=@|$)/, "
 export const about = ({ by, at, until, reason }) => [by && ` by ${by}`, at > 0 && [" since ", time(at)], until && [" until ", time(until)], reason && `: ${reason}`].flat().filter(Boolean);
 
 function askToPause() {
-  let reason = "";
-  const line = h("div", {}, command(forAll("pause")));
-  const field = h("label", {}, "Reason (visible to everyone)", h("input", { maxlength: REASON_CHARS_MAX, oninput: (event) => {
-    reason = event.currentTarget.value.trim();
-    line.replaceChildren(command(`${forAll("pause")}${reason && ` --reason ${quoted(reason)}`}`));
-  } }));
-  confirm({ title: "Pause all schedules", label: "Pause", text: "Schedules and triggers are paused until you resume them. Active runs continue, and you can still start units manually.", body: field, line },
-    () => carryOut({ verb: "pause", targets: [], args: { everything: true, ...(reason && { reason }) } }, "all schedules"));
+  const input = h("input", { maxlength: REASON_CHARS_MAX });
+  const reason = () => input.value.trim();
+  act({ title: "Pause all schedules", label: "Pause", text: "Schedules and triggers are paused until you resume them. Active runs continue, and you can still start units manually.",
+    fields: h("label", {}, "Reason (visible to everyone)", input), line: () => `${forAll("pause")}${reason() && ` --reason ${quoted(reason())}`}`,
+    run: (attempt) => carryOut(attempt, { verb: "pause", targets: [], args: { everything: true, ...(reason() && { reason: reason() }) } }, "all schedules") });
 }
 
 function askToResume() {
-  confirm({ title: "Resume all schedules", label: "Resume", text: "Schedules and triggers become active again. Runs that were scheduled during the pause are skipped.", line: command(forAll("resume")) },
-    () => carryOut({ verb: "resume", targets: [], args: { everything: true } }, "all schedules"));
+  act({ title: "Resume all schedules", label: "Resume", text: "Schedules and triggers become active again. Runs that were scheduled during the pause are skipped.", line: forAll("resume"),
+    run: (attempt) => carryOut(attempt, { verb: "resume", targets: [], args: { everything: true } }, "all schedules") });
 }
 
 export const resumeAll = () => button("Resume all", forAll("resume"), askToResume);

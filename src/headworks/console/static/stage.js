@@ -1,7 +1,8 @@
 // The pipeline on a stage's page: source, query, targets, record counts, and the newest input and output.
 
-import { button, report } from "./actions.js";
+import { button } from "./act.js";
 import { nodeIn, preview } from "./connection.js";
+import { report } from "./notices.js";
 import { badge, command, count, h, nothing, panel, short, span, time } from "./parts.js";
 
 const RECORDS = 5;

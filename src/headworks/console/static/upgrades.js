@@ -1,8 +1,9 @@
 // Buttons that deploy a release or control a rollout. The plan is shown first.
 
-import { button, confirm, notice, outcome, shellLine } from "./actions.js";
-import { Fault, post } from "./connection.js";
-import { command, h, short } from "./parts.js";
+import { act, button } from "./act.js";
+import { outcome, shellLine } from "./actions.js";
+import { post } from "./connection.js";
+import { h, short } from "./parts.js";
 
 // subcommand: [description, past tense]
 const CONTROLS = {
@@ -11,27 +12,13 @@ const CONTROLS = {
   cancel: ["Updated units roll back to the previous release.", "is cancelled"],
 };
 
-const call = (app, verb, body) => post(`v1/apps/${encodeURIComponent(app)}/${verb}`, body);
-
-/** Run `work`, and report its result or error. */
-async function withNotice(title, work) {
-  const message = notice(`${title} …`);
-  try {
-    await work(message);
-  } catch (fault) {
-    if (!(fault instanceof Fault)) throw fault;
-    message.fail(`${title}: ${fault.message}`, fault.hint, fault);
-  }
-}
+const pathOf = (app, verb) => `v1/apps/${encodeURIComponent(app)}/${verb}`;
 
 /** The controls of a rollout in progress. */
 export function steer({ name, upgrade }) {
   const line = (word) => shellLine(["hw", "upgrade", name, `--${word}`]);
-  const ask = (word, label) => () => confirm({ title: `${label} of ${name}`, label, text: CONTROLS[word][0], line: command(line(word)) },
-    () => withNotice(`${label} of ${name}`, async (message) => {
-      await call(name, "upgrade", { control: word });
-      message.done(`The deployment of ${name} ${CONTROLS[word][1]}`);
-    }));
+  const ask = (word, label) => () => act({ title: `${label} of ${name}`, label, text: CONTROLS[word][0], line: line(word),
+    run: ({ send }) => send(pathOf(name, "upgrade"), { control: word }).then(() => `The deployment of ${name} ${CONTROLS[word][1]}`) });
   return [
     upgrade.paused ? button("Resume deployment", line("resume"), ask("resume", "Resume deployment")) : button("Pause deployment", line("pause"), ask("pause", "Pause deployment")),
     button("Cancel deployment", line("cancel"), ask("cancel", "Cancel deployment")),
@@ -46,34 +33,25 @@ export function goTo(app, release, isBack) {
   return button(["Upgrade", to], line, press, { class: "small" });
 }
 
-async function askToGo(app, release, isBack, line) {
+function askToGo(app, release, isBack, line) {
   const [verb, label] = isBack ? ["rollback", "Roll back"] : ["upgrade", "Upgrade"];
   const title = `${label} ${app} to ${release.name}`;
   const text = isBack ? "Release tasks do not run, so this release must be compatible with the migrations already applied." : "If the release fails, the app is rolled back.";
-  const preview = h("div", { role: "status" }, "Planning …");
-  const go = (allowDeletion) => withNotice(title, async (message) => {
-    const { request } = await call(app, verb, { release: release.number, allow_deletion: allowDeletion }).catch((fault) => {
-      if (fault.code === "deletes_data") askToDelete(fault.detail.deletions, line, () => go(true));
-      throw fault;
+  const deletion = h("input", { type: "checkbox" });
+  const consent = h("label", { class: "check", hidden: true }, deletion, "Delete the stored data that is listed below");
+  async function run({ send, progress }) {
+    const { request } = await send(pathOf(app, verb), { release: release.number, allow_deletion: deletion.checked }).catch((fault) => {
+      if (fault.code !== "deletes_data") throw fault;
+      consent.hidden = false;
+      throw Object.assign(fault, { hint: "nothing was changed; tick the box to confirm" });
     });
-    const { status, result } = await outcome(request, message);
-    if (status === "failed") message.fail(`${title}: failed`, short(result));
-    else message.done(isBack ? `Rolled back ${app} to ${release.name}` : `Deployed ${app} ${release.name}`);
-  });
-  const setMissing = confirm({ title, label, text, body: preview, line: command(line) }, () => go(false));
-  setMissing(true);
-  try {
-    preview.replaceChildren(plan(await call(app, verb, { release: release.number, plan: true })));
-    setMissing(false);
-  } catch (fault) {
-    if (!(fault instanceof Fault)) throw fault;
-    preview.replaceChildren(h("p", { class: "bad" }, fault.message, ". ", fault.hint));
+    progress(`${title} …`);
+    const { status, result } = await outcome(request);
+    if (status === "failed") return { text: `${title}: failed`, more: short(result), isFailure: true };
+    return isBack ? `Rolled back ${app} to ${release.name}` : `Deployed ${app} ${release.name}`;
   }
-}
-
-function askToDelete(deletions, line, then) {
-  const body = h("div", {}, deletions.map((deletion) => h("p", { class: "bad" }, deletion)));
-  confirm({ title: "Delete stored data", label: "Delete", text: "Nothing has been changed yet.", body, line: command(`${line} --yes`) }, then);
+  const load = async () => ({ node: plan(await post(pathOf(app, verb), { release: release.number, plan: true })) });
+  act({ title, label, text, fields: consent, preview: { load }, line: () => (deletion.checked ? `${line} --yes` : line), run });
 }
 
 function plan({ waves }) {

@@ -31,7 +31,8 @@ from headworks.system.api.context import ApiContext
 from headworks.system.api.data import channel
 from headworks.system.api.endpoints import Endpoint, Http, endpoints
 from headworks.system.api.events.events import visible_to
-from headworks.system.api.events.recording import recorded
+from headworks.system.api.events.recording import recorded, refuse_if_outdated
+from headworks.system.api.events.repetitions import at_most_once
 from headworks.system.api.forwarding import all_nodes, node_responses
 from headworks.system.api.request_body import calling_edge, is_for_units, unit_of
 from headworks.system.api.supervision import live
@@ -67,6 +68,7 @@ def _route(context: ApiContext, declared: Endpoint) -> Callable[[Http], Awaitabl
         _check_supported(declared.method, declared.path)
         if is_for_units(declared.path):
             unit_of(context, http)
+        http = await refuse_if_outdated(context, http)
         return visible_to(http, await all_nodes.answer(context, declared, http))
 
     async def route(http: Http) -> Response:
@@ -76,7 +78,7 @@ def _route(context: ApiContext, declared: Endpoint) -> Callable[[Http], Awaitabl
             return error_response(error)
         return response if isinstance(response, Response) else json_response(response, declared.status)
 
-    return recorded(context, declared, route)
+    return at_most_once(context, declared, recorded(context, declared, route))
 
 
 def _route_for_nodes(context: ApiContext, declared: Endpoint) -> Callable[[Http], Awaitable[Response]]:

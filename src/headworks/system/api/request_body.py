@@ -1,6 +1,7 @@
 """Helpers for reading a request's body and query parameters, and for identifying its sender."""
 
 import asyncio
+from typing import Any
 from urllib.parse import unquote
 
 import msgspec
@@ -33,6 +34,17 @@ async def content(http: Http, bytes_max: int = BODY_BYTES_MAX) -> bytes:
     except TimeoutError, ClientDisconnect:
         raise Refused("cannot read the request body: it is incomplete", code="bad_body") from None
     return bytes(data)
+
+
+async def buffered(http: Http) -> tuple[Http, bytes]:
+    """Read the body, and return it with a request from which it can be read again."""
+    body = await content(http)
+    messages = [{"type": "http.request", "body": body}]
+
+    async def receive() -> Any:
+        return messages.pop() if messages else await http.receive()
+
+    return Http(http.scope, receive), body
 
 
 async def body_of[T](http: Http, shape: type[T], bytes_max: int = BODY_BYTES_MAX) -> T:

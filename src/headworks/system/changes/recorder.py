@@ -40,11 +40,12 @@ class ChangeRecorder:
     def __init__(self, home: Path, controller: Controller) -> None:
         self.journal = ChangeJournal(home / Layout.CHANGES)
         self.accepted: dict[str, ChangeRecord] = {}
+        self.recent = deque[ChangeRecord](maxlen=RECENT_MAX)  # without their plans
+        self.in_progress: list[ChangeRecord] = []
         self.grew = asyncio.Event()  # set and replaced after each change
         self.catching_up = asyncio.Lock()  # lets a reader wait for the changes that are being collected
         self._home, self._controller = home, controller
         self._unwritten = deque[HistoryEvent](maxlen=UNWRITTEN_MAX)
-        self._recent_ids = deque[str](maxlen=RECENT_MAX)
         self._is_loaded = False
         self._lock = asyncio.Lock()
         self._routine = Counter[tuple[str, str]]()
@@ -92,16 +93,17 @@ class ChangeRecorder:
                     self._remember(msgspec.convert({**entry.note.data, "plan": []}, ChangeRecord))
 
     def _remember(self, record: ChangeRecord) -> None:
-        self._recent_ids.append(record.id)
+        record = msgspec.structs.replace(record, plan=[])
+        self.recent.append(record)
         if record.outcome != "accepted":
             self.accepted.pop(record.request, None)
         elif record.request:
-            self.accepted.setdefault(record.request, msgspec.structs.replace(record, plan=[]))
+            self.accepted.setdefault(record.request, record)
         if len(self.accepted) > RECENT_MAX:
             del self.accepted[next(iter(self.accepted))]
 
     async def _add(self, record: ChangeRecord) -> None:
-        if record.id in self._recent_ids or self.is_over_limit(record):
+        if any(record.id == other.id for other in self.recent) or self.is_over_limit(record):
             return
         if kind := _routine_kind(record):
             self._routine[kind] += 1

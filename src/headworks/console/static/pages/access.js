@@ -1,7 +1,7 @@
 // The access grants of all servers, with their keys, tokens and sessions. For administrators only.
 
-import { button, confirm, report, shellLine } from "../actions.js";
-import { post } from "../connection.js";
+import { act, button } from "../act.js";
+import { shellLine } from "../actions.js";
 import { command, h, head, nothing, panel, when } from "../parts.js";
 
 const expiry = ({ until_at }) => (until_at ? `expires ${when(until_at)}` : "no expiry");
@@ -9,12 +9,9 @@ const facts = (...items) => items.filter(Boolean).join(" · ");
 
 function revoke(view, kind, subject, name) {
   const line = shellLine(["hw", "access", "rm", subject]), label = `Revoke ${kind}`;
-  const send = () => report(label, async () => {
-    const { unconfirmed } = await post(`v1/access/${encodeURIComponent(subject)}/revoke`, {});
-    return `Revoked the ${kind} of ${name}${unconfirmed.length ? `, except on ${unconfirmed.map(({ node }) => node).join(", ")}` : ""}`;
-  }).then(() => view.draw());
+  const run = ({ send }) => send(`v1/access/${encodeURIComponent(subject)}/revoke`).then(() => `Revoked the ${kind} of ${name}`);
   const text = kind === "grant" ? "All credentials under this name end immediately." : "It ends immediately.";
-  return button(label, line, () => confirm({ title: `Revoke the ${kind} of ${name}`, label, text, line: command(line) }, send), { class: "small" });
+  return button(label, line, () => act({ title: `Revoke the ${kind} of ${name}`, label, text, line, run, done: () => view.draw() }), { class: "small", needs: "admin" });
 }
 
 const grantPanel = (view, grant) => panel(grant.name, revoke(view, "grant", grant.name, grant.name),

@@ -1,7 +1,7 @@
 // `#/alerts/ID`: one alert, as linked from its notifications. Acknowledging it takes one tap.
 
 import { seriesOf } from "../alarm_trends.js";
-import { acknowledge, endSilence, noteInput, retire, silence } from "../alert_actions.js";
+import { acknowledge, endSilence, retire, silence } from "../alert_actions.js";
 import { lastOutput } from "../alert_row.js";
 import { currentValue, episodeLink, handling, remedy, severityBadge, splitText } from "../alerts.js";
 import { loadAlerts, withoutNode } from "../connection.js";
@@ -40,14 +40,13 @@ export async function page(view) {
   }
   const trend = view.keep("trend", () => new EpisodeTrend(view, { isRecent: true }));
   if (alert.reading?.field) await loadRules();
-  const note = view.keep("note", noteInput), done = () => view.draw();
+  const done = () => view.draw();
   const [headline, cause] = splitText(alert);
   return [heading(headline),
     h("section", { class: `panel alert alone ${alert.severity}`, "data-key": "alert" },
       h("div", { class: "what" }, h("p", { class: "meta" }, severityBadge(alert), alert.since_at && h("span", {}, "since ", time(alert.since_at), ` (${since(alert.since_at)})`), alert.rule && h("span", {}, `rule ${alert.rule}`), alert.occurrences > 1 && h("b", {}, `${alert.occurrences} times`), alert.node, labelList(alert.labels)), cause, handling(alert)),
       alert.reading?.field && currentValue(alert.reading, { ...trend.data?.series[0], unit: trend.unit }),
-      raised && !alert.taken_by && h("label", { "data-key": "note" }, "Note (optional)", note),
-      h("div", { class: "tools", "data-key": "actions" }, raised && acknowledge(alert, done, { note, class: "first" }), alert.silence ? endSilence(alert.silence, done) : silence(alert, done), alert.key && retire(alert.key, done)),
+      h("div", { class: "tools", "data-key": "actions" }, raised && acknowledge(alert, done, { class: "first" }), alert.silence ? endSilence(alert.silence, done) : silence(alert, done), alert.key && retire(alert.key, done)),
       alert.output?.length > 0 && lastOutput(alert.output), !alert.rule && remedy(alert), related(alert)),
     alert.reading?.field && trend.show(seriesOf(alert), episodes?.find((episode) => episode.id === alert.episode)), history];
 }

@@ -1,10 +1,10 @@
 // The episodes of any period, and the most frequent alerts on a time axis.
 
-import { report } from "../actions.js";
 import { alertTabs } from "../alerts.js";
 import { now } from "../connection.js";
 import { saveCsv } from "../csv.js";
 import { episodeList, LANES_MAX, lanes } from "../episodes.js";
+import { report } from "../notices.js";
 import { chips, command, count, h, head, many, nothing, pager, panel, searchField, short, when } from "../parts.js";
 import { timeField } from "../times.js";
 import { escapeGlob } from "../trends/state.js";

@@ -1,8 +1,8 @@
 // `#/dead-letters/TOPIC`: the records of a topic that could not be processed, with their errors.
 
-import { button, confirm, report, shellLine } from "../actions.js";
-import { redrive } from "../connection.js";
-import { command, h, head, many, nothing, panel, time } from "../parts.js";
+import { act, button } from "../act.js";
+import { shellLine } from "../actions.js";
+import { h, head, many, nothing, panel, time } from "../parts.js";
 
 const SHOWN_MAX = 50;
 
@@ -13,11 +13,10 @@ function letter({ partition, offset, at, key, value, headers }) {
 }
 
 function ask(view, topic, line) {
-  const shown = h("div", {}, command(line));
-  const skip = h("input", { type: "checkbox", onchange: () => shown.replaceChildren(command(skip.checked ? `${line} --skip-undeliverable` : line)) });
-  confirm({ title: `Redrive the dead letters of ${topic}`, label: "Redrive", text: "The records are processed again. Those that still fail return to this list.", line: shown,
-    body: h("label", { class: "check" }, skip, "Discard dead letters that cannot be sent back, such as unreadable payloads") },
-  () => report(`Redrive ${topic}`, async () => (await redrive({ topic, skip_undeliverable: skip.checked })).summary).then(() => view.draw()));
+  const skip = h("input", { type: "checkbox" });
+  act({ title: `Redrive the dead letters of ${topic}`, label: "Redrive", text: "The records are processed again. Those that still fail return to this list.", line: () => (skip.checked ? `${line} --skip-undeliverable` : line),
+    fields: h("label", { class: "check" }, skip, "Discard dead letters that cannot be sent back, such as unreadable payloads"), done: () => view.draw(),
+    run: async ({ send }) => (await send(`v1/dead-letters/${encodeURIComponent(topic)}`, { skip_undeliverable: skip.checked })).summary });
 }
 
 export async function page(view) {

@@ -1,10 +1,9 @@
 // `#/episodes/ID`: one episode of an alert, with its trend, its course and its notes.
 
-import { button, report, shellLine } from "../actions.js";
 import { seriesIn } from "../alarm_trends.js";
-import { acknowledge, noteInput } from "../alert_actions.js";
+import { acknowledge, addNote } from "../alert_actions.js";
 import { alertLink, severityBadge, splitText, styledHeadline } from "../alerts.js";
-import { now, post } from "../connection.js";
+import { now } from "../connection.js";
 import { labelList } from "../device_state.js";
 import { EpisodeTrend } from "../episode_trend.js";
 import { duration, episodeList } from "../episodes.js";
@@ -118,21 +117,12 @@ function unsent({ notified, silenced }) {
  * @param {View} view
  * @param {Episode} episode
  */
-function noteForm(view, { id }) {
-  const input = view.keep(`note ${id}`, noteInput);
-  async function save() {
-    if (!input.value.trim()) return input.focus();
-    await report("Add note", async () => {
-      await post(`v1/episodes/${encodeURIComponent(id)}/notes`, { note: input.value.trim() });
-      input.value = "";
-      return "Added the note";
-    });
-    view.draw();
-  }
-  const onkeydown = (/** @type {KeyboardEvent} */ event) => event.key === "Enter" && !event.isComposing && save();
-  const add = button("Add note", shellLine(["hw", "alert", "note", id, "TEXT"]), save);
-  return h("footer", { class: "note-form", "data-key": "note" }, h("label", { onkeydown }, "Note", input), add);
-}
+const noteFooter = (view, { id }) =>
+  h(
+    "footer",
+    { "data-key": "note" },
+    addNote(id, () => view.draw()),
+  );
 
 /**
  * @param {View} view
@@ -198,7 +188,7 @@ export async function episodePage(view, id) {
   const trend = episode.field && view.keep(`trend ${id}`, () => new EpisodeTrend(view));
   const { topic, field, by, record_key, key, node } = episode;
   const unit = episode.reading === episode.field ? trend.unit : "";
-  const timeline = panel("Timeline", unsent(episode), course(episode, unit), noteForm(view, episode));
+  const timeline = panel("Timeline", unsent(episode), course(episode, unit), noteFooter(view, episode));
   return [
     heading(view, episode),
     unreachable.map(({ node }) =>

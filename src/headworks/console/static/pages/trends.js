@@ -1,9 +1,10 @@
 // `#/trends`: find signals, chart them over any range, and keep or export the view. `trends/state.js` describes the URL.
 
+import { hasRole } from "../act.js";
 import { chips, errorTitle, h, nothing, panel } from "../parts.js";
 import { durationText } from "../trends/calendar.js";
-import { canAddNotes, canSaveViews, choice } from "../trends/dialog.js";
 import { askToExport } from "../trends/export.js";
+import { choice } from "../trends/fields.js";
 import { editNote, marksPanel } from "../trends/notes.js";
 import { moveButtons, PERIODS, periodChoice, rangeButton } from "../trends/range_tools.js";
 import { askToOpen, askToSave, showSharing, viewList } from "../trends/saved_views.js";
@@ -47,10 +48,10 @@ function actions(bench, chart, traces) {
   return h(
     "div",
     { class: "tools actions" },
-    canAddNotes() && tool("Add note", addNote),
+    hasRole("responder") && tool("Add note", addNote),
     tool("Export", () => askToExport(shown, range, !state.range)),
     tool("Share", share),
-    canSaveViews() && tool("Save", () => askToSave(state, (name) => bench.change({ name }))),
+    hasRole("operator") && tool("Save", () => askToSave(state, (name) => bench.change({ name }))),
     open,
   );
 }

@@ -1,11 +1,12 @@
 // The dialog that exports the visible signals, as a file or as a URL for spreadsheets.
 
 import { known } from "../connection.js";
+import { Dialog } from "../dialog.js";
 import { copyButton, h, many } from "../parts.js";
 import { saveResponse } from "../reports/loading.js";
 import { aheadOf } from "../zone.js";
 import { rangeText } from "./calendar.js";
-import { choice, labelled, openDialog } from "./dialog.js";
+import { choice, labelled } from "./fields.js";
 import { bare } from "./state.js";
 
 const ROWS_SUGGESTED_MAX = 2000;
@@ -66,7 +67,7 @@ export function askToExport(signals, range, isLive) {
       {},
       `${many(signals.length, "signal")}, ${rangeText(range, aheadOf)} (${known.zone}). Means are weighted by time, and invalid time is empty.`,
     ),
-    h("div", { class: "fields", onchange: update }, fields),
+    h("div", { class: "fields columns", onchange: update }, fields),
     h(
       "p",
       { class: "soft small" },
@@ -81,5 +82,5 @@ export function askToExport(signals, range, isLive) {
   ];
   const download = new AbortController();
   const run = () => saveResponse(path(fixed), `signals.${format.value}`, download.signal);
-  openDialog("Export", body, { label: "Download", run }).addEventListener("close", () => download.abort());
+  new Dialog("Export", body, { label: "Download", run }).element.addEventListener("close", () => download.abort());
 }

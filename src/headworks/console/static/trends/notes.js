@@ -1,12 +1,12 @@
 // The list of a trend's notes and alarms, and the dialog that adds or edits a note.
 
-import { confirm, report } from "../actions.js";
+import { act, hasRole } from "../act.js";
 import { episodeLink, severityBadge, styledHeadline } from "../alerts.js";
-import { Fault, post } from "../connection.js";
+import { Fault } from "../connection.js";
 import { duration } from "../episodes.js";
 import { h, nothing, panel, time } from "../parts.js";
 import { durationText } from "./calendar.js";
-import { canAddNotes, labelled, openDialog, rangeFields } from "./dialog.js";
+import { labelled, rangeFields } from "./fields.js";
 import { devicesOf } from "./loading.js";
 import { authorOf } from "./marks.js";
 
@@ -40,20 +40,21 @@ export function editNote(note, done) {
   const choices = devices.map((device, index) =>
     h("label", { class: "check" }, boxes[index], deviceName(device, devices)),
   );
-  async function run() {
+  /** @param {import("../act.js").Attempt} attempt */
+  async function run({ send }) {
     const [since, until] = period.read();
     const chosen = devices.filter((_, index) => boxes[index].checked);
     if (!chosen.length) throw new Fault({ message: "Select at least one device." });
     const path = note.id ? `v1/notes/${encodeURIComponent(note.id)}` : "v1/notes";
-    await post(path, { since, until, devices: chosen, text: text.value.trim() });
-    done();
+    await send(path, { since, until, devices: chosen, text: text.value.trim() });
+    return "Saved the note";
   }
-  const body = [
+  const fields = [
     labelled("Note", text),
-    h("div", { class: "fields" }, period.node),
+    h("div", { class: "fields columns" }, period.node),
     h("fieldset", {}, h("legend", {}, "Show it on every trend of"), choices),
   ];
-  openDialog(note.id ? "Edit note" : "Add note", body, { label: "Save", run });
+  act({ title: note.id ? "Edit note" : "Add note", label: "Save", text: "Everyone can read it.", fields, run, done });
 }
 
 /**
@@ -61,13 +62,14 @@ export function editNote(note, done) {
  * @param {() => void} done
  */
 function deleteNote({ id, text }, done) {
-  const remove = async () => {
-    await post(`v1/notes/${encodeURIComponent(id)}/remove`, {});
-    done();
-    return "Deleted the note";
-  };
-  const question = { title: "Delete this note", label: "Delete", text: "It disappears from all trends.", line: null };
-  confirm({ ...question, body: h("p", { class: "user-text" }, text) }, () => report("Delete note", remove));
+  act({
+    title: "Delete this note",
+    label: "Delete",
+    text: "It disappears from all trends.",
+    fields: h("p", { class: "user-text" }, text),
+    run: ({ send }) => send(`v1/notes/${encodeURIComponent(id)}/remove`).then(() => "Deleted the note"),
+    done,
+  });
 }
 
 /**
@@ -94,7 +96,7 @@ function noteRow(note, handlers) {
   const facts = [authorOf(note), until && durationText(until - since), names].map(
     (fact) => fact && h("span", {}, fact),
   );
-  const tools = canAddNotes() && [tool("Edit", editNote), tool("Delete", deleteNote)];
+  const tools = hasRole("responder") && [tool("Edit", editNote), tool("Delete", deleteNote)];
   return h(
     "li",
     { "data-key": `note ${id}` },

@@ -1,9 +1,10 @@
 // The controls that choose a chart's range.
 
+import { Dialog } from "../dialog.js";
 import { h, zone } from "../parts.js";
 import { aheadOf } from "../zone.js";
 import { rangeText } from "./calendar.js";
-import { choice, openDialog, rangeFields } from "./dialog.js";
+import { choice, rangeFields } from "./fields.js";
 import { panned, zoomed } from "./gestures.js";
 import { bounded } from "./state.js";
 
@@ -73,7 +74,7 @@ function askForRange([from, to], choose) {
   start.addEventListener("input", moveEnd);
   end.addEventListener("input", () => start.removeEventListener("input", moveEnd));
   const run = () => choose(bounded(/** @type {Range} */ (read())));
-  openDialog("Go to a time", h("div", { class: "fields" }, node), { label: "Show", run });
+  new Dialog("Go to a time", h("div", { class: "fields columns" }, node), { label: "Show", run });
 }
 
 /**

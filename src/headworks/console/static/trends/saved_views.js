@@ -1,9 +1,10 @@
 // Keeping a view: under a name, as a link, or as a dashboard.
 
-import { confirm, report } from "../actions.js";
-import { Fault, post } from "../connection.js";
+import { act, hasRole } from "../act.js";
+import { Fault } from "../connection.js";
+import { Dialog } from "../dialog.js";
 import { copyButton, h, time } from "../parts.js";
-import { canSaveViews, labelled, openDialog } from "./dialog.js";
+import { labelled } from "./fields.js";
 import { queryOf } from "./state.js";
 
 const NAME_CHARS_MAX = 80;
@@ -15,14 +16,13 @@ const NAME_CHARS_MAX = 80;
  * @param {() => void} done
  */
 function deleteView({ id, name }, done) {
-  const remove = async () => {
-    await post(`v1/views/${encodeURIComponent(id)}/remove`, {});
-    done();
-    return `Deleted the view ${name}`;
-  };
-  const text = "It is deleted for everyone. Its readings and notes are kept.";
-  const question = { title: `Delete the view ${name}`, label: "Delete", text, body: null, line: null };
-  confirm(question, () => report("Delete view", remove));
+  act({
+    title: `Delete the view ${name}`,
+    label: "Delete",
+    text: "It is deleted for everyone. Its readings and notes are kept.",
+    run: ({ send }) => send(`v1/views/${encodeURIComponent(id)}/remove`).then(() => `Deleted the view ${name}`),
+    done,
+  });
 }
 
 /**
@@ -38,7 +38,7 @@ export function viewList(views, done) {
       { "data-key": id },
       h("a", { href: `#/trends?${state}&${new URLSearchParams({ view: name })}` }, name),
       h("span", { class: "soft small" }, `${by}, `, time(at)),
-      canSaveViews() && h("button", { ...remove, onclick: () => deleteView(saved, done) }, "Delete"),
+      hasRole("operator") && h("button", { ...remove, onclick: () => deleteView(saved, done) }, "Delete"),
     );
   });
   return h("ul", { class: "saved-views", "aria-label": "Saved views" }, rows);
@@ -47,7 +47,7 @@ export function viewList(views, done) {
 /** @param {import("../view.js").View} view */
 export async function askToOpen(view) {
   const body = h("div", {}, "Loading …");
-  const dialog = openDialog("Saved views", body);
+  const dialog = new Dialog("Saved views", body);
   body.addEventListener("click", (/** @type {MouseEvent} */ { target }) => {
     if (target instanceof HTMLAnchorElement) dialog.close();
   });
@@ -66,11 +66,12 @@ export async function askToOpen(view) {
 export function askToSave(state, done) {
   const input = h("input", { value: state.name, required: true, maxlength: NAME_CHARS_MAX, autocomplete: "off" });
   let existing = { name: "", id: "" };
-  async function run() {
+  /** @param {import("../act.js").Attempt} attempt */
+  async function run({ send }) {
     const name = input.value.trim();
     const path = name === existing.name ? `v1/views/${encodeURIComponent(existing.id)}` : "v1/views";
     try {
-      await post(path, { name, state: queryOf({ ...state, name: "" }) });
+      await send(path, { name, state: queryOf({ ...state, name: "" }) });
     } catch (error) {
       const fault = /** @type {{ code?: string, detail: { id: string } }} */ (error);
       if (fault.code !== "view_exists") throw error;
@@ -78,10 +79,11 @@ export function askToSave(state, done) {
       throw new Fault({ message: "A view with this name exists. Save again to replace it." });
     }
     done(name);
+    return `Saved the view ${name}`;
   }
   const range = state.range ? "this range" : "the most recent readings";
-  const text = h("p", { class: "soft" }, `Everyone can open it, and it will show ${range}.`);
-  openDialog("Save view", [labelled("Name", input), text], { label: "Save", run });
+  const text = `Everyone can open it, and it will show ${range}.`;
+  act({ title: "Save view", label: "Save", text, fields: labelled("Name", input), run });
 }
 
 /**
@@ -90,7 +92,7 @@ export function askToSave(state, done) {
  */
 export function showSharing(link, yaml) {
   const url = new URL(link, location.href).href;
-  openDialog("Share", [
+  new Dialog("Share", [
     h("p", {}, "This link shows the same signals in the same range."),
     h(
       "div",

@@ -2,7 +2,7 @@
 
 import { errorTitle, h, many, when } from "../parts.js";
 import { durationText } from "./calendar.js";
-import { choice } from "./dialog.js";
+import { choice } from "./fields.js";
 import { swatch } from "./signal_chart.js";
 import { inheritedExtreme, numberText, PRESUMED, stateText } from "./traces.js";
 

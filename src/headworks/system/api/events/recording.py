@@ -15,7 +15,8 @@ from starlette.responses import Response
 from headworks.config.differences.adopted_topics import newly_declared, with_adoption_risks
 from headworks.config.differences.compare import changed_settings
 from headworks.config.known_secrets import redactor_for_plan
-from headworks.foundation.http_client import ORIGIN_HEADER
+from headworks.errors import Conflict, Refused
+from headworks.foundation.http_client import ORIGIN_HEADER, REQUEST_KEY_HEADER, SEEN_AT_HEADER
 from headworks.host.pending_changes import PendingChange
 from headworks.model.changes import ChangeRecord, Origin, SettingChange
 from headworks.model.specs import PlatformSpec
@@ -24,7 +25,9 @@ from headworks.system.api.access.caller import grant_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Endpoint, Http
 from headworks.system.api.events.recorded_endpoints import DESCRIPTIONS, NOT_RECORDED, Description
-from headworks.system.api.request_body import caller_of, is_for_units, is_set
+from headworks.system.api.request_body import buffered, caller_of, is_for_units, is_set
+from headworks.system.changes.conflicts import intervening
+from headworks.system.changes.entries import summary
 from headworks.system.changes.recorder import DATA_ACTIONS, UNIT
 from headworks.system.processes.actual_topics import actual_topics
 
@@ -47,6 +50,29 @@ def recorded(context: ApiContext, declared: Endpoint, route: Route) -> Route:
         return await _Call(context, declared, http, await caller_of(http)).run(route)
 
     return record_call if is_recorded(declared) else route
+
+
+async def refuse_if_outdated(context: ApiContext, http: Http) -> Http:
+    """Raise Conflict if a subject of the change in progress has changed since the caller saw it.
+
+    This may consume the body, so the handler must use the returned request.
+    """
+    record = _current.get(None)
+    if record is None:
+        return http
+    if SEEN_AT_HEADER in http.headers:
+        try:
+            seen_at = float(http.headers[SEEN_AT_HEADER])
+        except ValueError:
+            raise Refused(f"cannot use the header {SEEN_AT_HEADER}: it must be a Unix time") from None
+        http, _ = await buffered(http)  # the body names the subjects
+        other = intervening(record, seen_at, [*context.changes.recent, *context.changes.in_progress])
+        if other is not None:
+            message = f"cannot make this change: {other.by} has acted first, with `{summary(other)}`"
+            hint = "nothing was changed; confirm again if you still want it"
+            raise Conflict(message, hint=hint, code="changed_meanwhile", seen_at=other.at)
+    context.changes.in_progress.append(record)
+    return http
 
 
 async def record_plan(
@@ -101,6 +127,7 @@ class _Call:
         origin = origin_in(unquote(http.headers.get(ORIGIN_HEADER, "{}")))
         self._record = ChangeRecord(self._pending.id, time.time(), caller, self._description.action, "interrupted")
         self._record.git = origin.git
+        self._record.key = http.headers.get(REQUEST_KEY_HEADER, "")
         if self._grant is None:
             attribute(self._record, origin)
 
@@ -122,6 +149,7 @@ class _Call:
             return response
         finally:
             _current.reset(token)
+            self._changes.in_progress = [other for other in self._changes.in_progress if other is not record]
             self._pending.unlock()
 
     async def _receive(self) -> Any:

@@ -1,53 +1,9 @@
-// The frame and the fields of the dialogs on the Trends page.
+// The fields of the dialogs on the Trends page.
 
 import { Fault, known } from "../connection.js";
-import { errorTitle, h } from "../parts.js";
+import { h } from "../parts.js";
 import { instant } from "../times.js";
 import { local } from "../zone.js";
-
-/** @typedef {{ label: string, run: () => Promise<unknown> | unknown }} Action */
-
-const role = () => /** @type {{ role: string } | null} */ (known.me)?.role ?? "";
-export const canSaveViews = () => ["operator", "admin"].includes(role());
-export const canAddNotes = () => canSaveViews() || role() === "responder";
-
-/**
- * Show a dialog. It closes once its action has succeeded, and otherwise keeps the input and shows the error.
- * @param {string} title
- * @param {unknown} body
- * @param {Action | null} [action]
- * @returns {HTMLDialogElement}
- */
-export function openDialog(title, body, action = null) {
-  const problem = h("p", { class: "bad", role: "alert", hidden: true });
-  const submit = action && h("button", { class: "first" }, action.label);
-  /** @param {SubmitEvent} event */
-  async function onsubmit(event) {
-    event.preventDefault();
-    Object.assign(submit, { disabled: true, textContent: "Working …" });
-    try {
-      await action?.run();
-      dialog.close();
-    } catch (fault) {
-      if (!(fault instanceof Fault)) throw fault;
-      const { message, hint } = /** @type {Error & { hint?: string }} */ (fault);
-      Object.assign(problem, { hidden: false, textContent: `${errorTitle(message)}${hint ? ` (${hint})` : ""}` });
-    } finally {
-      Object.assign(submit, { disabled: false, textContent: action?.label });
-    }
-  }
-  const close = h("button", { type: "button", onclick: () => dialog.close() }, action ? "Cancel" : "Close");
-  const tools = h("div", { class: "tools end" }, close, submit);
-  const dialog = h(
-    "dialog",
-    { class: "trend-dialog", "aria-label": title, onclose: () => dialog.remove() },
-    h("form", { onsubmit }, h("h2", {}, title), body, problem, tools),
-  );
-  document.body.append(dialog);
-  dialog.showModal();
-  addEventListener("hashchange", () => dialog.close(), { once: true });
-  return dialog;
-}
 
 /**
  * @param {string} label
