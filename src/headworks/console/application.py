@@ -12,7 +12,6 @@
 | `chart` | GET | the downsampled series for the JSON in `request` (`charts.py`) |
 | `signals` | GET | the signals that match `search`, or those in the JSON of `signals` (`signals.py`) |
 | `alerts` | GET | a page of the alert list for the JSON in `query` (`alert_list.py`) |
-| `redrive` | POST | redrive the dead letters of `topic` (`commands.py`) |
 | `preview` | POST | sample the output of `stage`, or with `input` its source (`commands.py`) |
 | `zones` | GET | the selectable time zones; the page stores the choice in the `zone` cookie |
 | `status` | GET | the status page, which other pages may embed in a frame (`status_page.py`) |
@@ -41,6 +40,7 @@ from headworks.client.find_home import shown_name
 from headworks.console import output, platform_calls, reports
 from headworks.console.alert_list import AlertQuery
 from headworks.console.authentication import Visitor, Visitors
+from headworks.console.browser_names import browser_name
 from headworks.console.changes import Changes
 from headworks.console.charts import ChartProcess
 from headworks.console.commands import Commands
@@ -100,7 +100,6 @@ class Application:
             Route("/chart", _with_error_responses(self.chart), methods=["GET"]),
             Route("/signals", _with_error_responses(self.signals), methods=["GET"]),
             Route("/alerts", _with_error_responses(self.alerts), methods=["GET"]),
-            Route("/redrive", _with_error_responses(self.redrive), methods=["POST"]),
             Route("/preview", _with_error_responses(self.preview), methods=["POST"]),
             Route("/zones", _with_error_responses(self.zones), methods=["GET"]),
             Route("/status", _with_error_responses(self.status), methods=["GET"]),
@@ -130,7 +129,7 @@ class Application:
     async def log_in(self, http: Request) -> Response:
         """Open a session. Its secret is only in the cookie, which scripts cannot read."""
         body = await platform_calls.body_of(http)
-        secret = {"secret": str(body.get("secret", ""))}
+        secret = {"secret": str(body.get("secret", "")), "browser": browser_name(http.headers.get("user-agent", ""))}
         session = await asyncio.to_thread(self._client.call, "POST", "/v1/console/sessions", secret)
         access = session["access"]
         response = json_response(self._hello(Visitor(access["name"], access["role"]), http))
@@ -206,16 +205,6 @@ class Application:
         _require_origin(http)
         return await platform_calls.change(self._client, http, await self._visitors.identify(http))
 
-    async def redrive(self, http: Request) -> Response:
-        """Redrive the dead letters of a topic."""
-        visitor = await self._authenticate_with_origin(http)
-        platform_calls.require_operator(visitor)
-        body = await platform_calls.body_of(http)
-        summary = await self._commands.redrive(
-            body.get("topic"), by=f"{visitor.name} (console)", skip_undeliverable=body.get("skip_undeliverable") is True
-        )
-        return json_response({"summary": summary})
-
     async def preview(self, http: Request) -> Response:
         """Sample the records of a stage. That may contact devices or run its program, so viewers may not."""
         platform_calls.require_operator(await self._authenticate_with_origin(http))
@@ -272,6 +261,7 @@ class Application:
             "name": visitor.name,
             "role": visitor.role,
             "roles": INCLUDED_ROLES.get(visitor.role, ()),
+            "is_vouched_for": visitor.credential.startswith("proxy."),  # only the proxy can log this user out
             "version": version,
             "zone": zone,
             "zone_fixed": self._is_zone_fixed,

@@ -1,17 +1,14 @@
-"""Runs the two `hw` commands that have no API: they need a Kafka client or connectors, which the console lacks."""
+"""Runs `hw stage try`, which has no API: it needs the connectors, which the console lacks."""
 
 import asyncio
-import os
 import sys
 from asyncio.subprocess import DEVNULL, PIPE
 from contextlib import suppress
 from pathlib import Path
 
-from headworks.client.change_origin import USER_VARIABLE
 from headworks.console.secret_filter import SecretFilter
 from headworks.errors import Refused, Unavailable
 from headworks.foundation.regexes import regex
-from headworks.model.stage.specs import is_topic
 
 PREVIEW_RECORDS, PREVIEW_S, PREVIEW_CHARS_MAX = 5, 60.0, 20_000
 _HW = (sys.executable, "-P", "-c", "from headworks.cli.entry_point import run; run()")
@@ -25,13 +22,6 @@ class Commands:
         self._home, self._secrets = home, secrets
         self._lock = asyncio.Lock()
 
-    async def redrive(self, topic: object, *, by: str, skip_undeliverable: bool) -> str:
-        """Redrive the dead letters of a topic, and return the summary."""
-        if not isinstance(topic, str) or not is_topic(topic):
-            raise Refused("cannot redrive: `topic` must be the name of a topic", code="bad_body")
-        options = ["--skip-undeliverable"] if skip_undeliverable else []
-        return await self._run(["topic", "redrive", *options], topic, timeout_s=None, by=by)
-
     async def preview(self, stage: object, *, of_input: bool) -> str:
         """Return the results of a stage for its newest records or, with `of_input`, the records before its query."""
         if not isinstance(stage, str) or not _UNIT.fullmatch(stage):
@@ -40,7 +30,7 @@ class Commands:
         text = await self._run(["stage", "try", f"--limit={PREVIEW_RECORDS}", *options], stage, timeout_s=PREVIEW_S)
         return text[:PREVIEW_CHARS_MAX]
 
-    async def _run(self, command: list[str], name: str, *, timeout_s: float | None, by: str = "") -> str:
+    async def _run(self, command: list[str], name: str, *, timeout_s: float) -> str:
         """Return stdout, or stderr if stdout is empty."""
         async with self._lock:
             process = await asyncio.create_subprocess_exec(
@@ -52,7 +42,6 @@ class Commands:
                 stdin=DEVNULL,
                 stdout=PIPE,
                 stderr=PIPE,
-                env=os.environ | {USER_VARIABLE: by},
             )
             try:
                 async with asyncio.timeout(timeout_s):

@@ -179,14 +179,16 @@ def _table(response: GrantList, display: Display) -> list[str]:
         holder = [grant["name"], grant["role"], grant["app"] or "-"]
         status = "suspended" if grant["suspended"] else ""
         for credential in grant["credentials"]:
-            note = status or (credential["fingerprint"] if credential["here"] else "on another server")
-            times = age(credential["since_at"], display), _expiry(credential["until_at"])
+            holder_device = credential["fingerprint"] or credential["browser"]
+            note = status or (holder_device if credential["here"] else "on another server")
+            used = age(credential["used_at"], display) if credential["used_at"] else "-"
+            times = age(credential["since_at"], display), used, _expiry(credential["until_at"])
             rows.append([*holder, credential["kind"], credential["id"], *times, note])
         if not grant["credentials"]:
-            rows.append([*holder, "-", "-", age(grant["since_at"], display), _expiry(grant["until_at"]), status])
+            rows.append([*holder, "-", "-", age(grant["since_at"], display), "-", _expiry(grant["until_at"]), status])
     if not rows:
         return ["no grants; create one with `hw access add`"]
-    return columns(["NAME", "ROLE", "APP", "KIND", "ID", "AGE", "EXPIRES", "NOTE"], rows, display)
+    return columns(["NAME", "ROLE", "APP", "KIND", "ID", "AGE", "USED", "EXPIRES", "NOTE"], rows, display)
 
 
 def _expiry(until_at: float) -> str:

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any
+lazy from urllib.parse import quote
 
 import click
 
@@ -16,7 +17,7 @@ from headworks.cli.declaration import declare
 from headworks.cli.options import home_option, output_options
 from headworks.cli.topics.csv_options import csv_options
 from headworks.cli.topics.history_commands import correct, history, load
-from headworks.client import Answer
+from headworks.client import ANY_BYTES, Answer
 from headworks.client.grant import as_platform
 from headworks.client.responses import AcknowledgedIncidents, Stages, Topics
 from headworks.errors import Error, NotFound, Refused
@@ -36,9 +37,10 @@ lazy from headworks.operations.topics.csv_import import import_csv
 lazy from headworks.operations.topics.export_import import read_files, write_files
 lazy from headworks.operations.topics.migration import abort_migration, migrate_topics
 lazy from headworks.operations.topics.positions import parse_position
-lazy from headworks.operations.topics.redrive import RedriveOptions, redrive_records
 lazy from headworks.streams.client.interface import KafkaClient
 lazy from headworks.tabular.layout import CsvOptions
+
+REDRIVE_S_MAX = 30 * 86_400.0  # `--every` can make it slow
 
 
 @contextmanager
@@ -283,7 +285,7 @@ def reset(cli: CliContext, group: str, name: str, target: str, yes: bool) -> Non
         cli.message("nothing was changed; add --yes to reset the offsets")
 
 
-@declare(role="operator", recorded="by_command", admin_parameters=("skip_undeliverable",), is_privileged=True)
+@declare(role="operator", recorded="by_api")
 @topic.command()
 @click.argument("name")
 @click.option("-n", "--limit", type=click.IntRange(min=1), help="Send at most N records.")
@@ -299,13 +301,14 @@ def reset(cli: CliContext, group: str, name: str, target: str, yes: bool) -> Non
     help="Discard dead letters that never reached the topic, came from a table, may be superseded, "
     "or whose stage has changed.",
 )
+@click.option("--discard", is_flag=True, help="Remove the dead letters from the backlog without sending any.")
 @home_option
 @click.pass_obj
 def redrive(cli: CliContext, /, name: str, **options: Any) -> None:
     """Send dead-letter records back to the reader that failed on them."""
-    name = _own_name(cli, name)
-    with connected(cli.client()) as (cluster, _):
-        cli.message(redrive_records(cluster, name, RedriveOptions(**options), cli.home))
+    path = f"/v1/dead-letters/{quote(_own_name(cli, name), safe='', errors=ANY_BYTES)}"
+    response = cli.client().call("POST", path, options, timeout_s=REDRIVE_S_MAX)
+    cli.message("\n".join([response["summary"], *response["warnings"]]))
 
 
 @declare(role="admin", recorded="by_command")

@@ -113,7 +113,7 @@ def authorize(command: click.Command, name: str, values: dict[str, Any], role: s
             _check_parameter(name, declaration, parameter, values, role)
     if role == "admin":
         return
-    if name in ("topic tail", "topic redrive", "topic reset"):
+    if name in ("topic tail", "topic reset"):
         check_topic(values["name"])
     if app:
         _limit_to_app(name, values, app)

@@ -25,7 +25,7 @@ const LOGIN_ENDED = "Your login has ended.";
  * @property {boolean} [isFailure]
  *
  * @typedef {object} Attempt
- * @property {(path: string, body?: object) => Promise<any>} send posts the change; at most one may succeed
+ * @property {(path: string, body?: object) => Promise<any>} send posts a change
  * @property {string} id the request ID
  * @property {(text: string) => void} progress closes the dialog, because the platform continues in the background
  * @property {any} previewed the `value` of the preview on screen
@@ -203,11 +203,13 @@ class Confirmation {
 
   async attempt() {
     const { title, run, done } = this.action;
+    let step = 0;
+    this.warnings = [];
     /** @type {Attempt} */
     const attempt = {
       id: this.id,
       previewed: this.previewed?.value,
-      send: (path, body = {}) => this.send(path, body),
+      send: (path, body = {}) => this.send(path, body, `${this.id}-${++step}`),
       progress: (text) => this.inNotice().show("busy", text),
     };
     try {
@@ -244,14 +246,15 @@ class Confirmation {
   /**
    * @param {string} path
    * @param {object} body
+   * @param {string} key
    */
-  async send(path, body) {
-    const headers = { "Idempotency-Key": this.id, "Headworks-Seen-At": String(this.seenAt) };
+  async send(path, body, key) {
+    const headers = { "Idempotency-Key": key, "Headworks-Seen-At": String(this.seenAt) };
     for (let attempts = 1; ; attempts++) {
       try {
         const response = await post(path, body, headers);
         this.isUncertain = false;
-        this.warnings = warningsIn(response);
+        this.warnings.push(...warningsIn(response));
         return response;
       } catch (error) {
         if (!(error instanceof Fault)) throw error;

@@ -1,7 +1,7 @@
 // The buttons that start, stop and run units, and the quoting of commands. `act.js` has what all actions share.
 
 import { act, button, isUnanswered } from "./act.js";
-import { Fault, exactly, get, known, nodeOf, withoutNode } from "./connection.js";
+import { Fault, exactly, get, known, namesOf, nodeOf, withoutNode } from "./connection.js";
 import { capital, count, h, linkTo, many, short } from "./parts.js";
 
 // verb: [description, past tense]
@@ -37,9 +37,14 @@ export const quoted = (text) => `'${text.replaceAll("'", "'\\''")}'`;
 export const shellLine = (words) => words.map((word) => (/^[\w./:=@%+,-]+$/.test(word) ? word : word.includes("'") && !/["$`\\!]/.test(word) ? `"${word}"` : quoted(word))).join(" ");
 
 const nameOf = (targets) => (targets.length === 1 ? short(targets[0]) : many(targets.length, "unit"));
-function named(targets) {
+export function named(targets) {
   if (targets.length <= NAMED_MAX) return targets.map(short).join(", ");
   return `${targets.slice(0, NAMED_MAX).map(short).join(", ")} and ${targets.length - NAMED_MAX} more`;
+}
+
+async function tasksAmong(targets) {
+  const all = new Set((await namesOf({ show: "tasks" })).map(exactly)), tasks = targets.filter((name) => all.has(name));
+  return { node: tasks.length > 0 && h("p", { class: "warn" }, `This also runs ${many(tasks.length, "task")} now: ${named(tasks)}.`) };
 }
 
 /** Confirm an action, and perform it. */
@@ -50,7 +55,8 @@ export function ask(verb, names) {
   const [title, label] = verb === "cancel" ? [`Cancel queued runs of ${subject}`, "Cancel queued runs"] : [`${capital(verb)} ${subject}`, capital(verb)]; // distinct from the dialog's own Cancel button
   const lockout = ["stop", "hold"].includes(verb) && targets.some((name) => withoutNode(name) === HTTPS_RELAY)
     && h("p", { class: "cause bad" }, "This takes the console's HTTPS address offline for everyone. Restoring it requires a shell on the server.");
-  act({ title, label, text: VERBS[verb][0], fields: (targets.length > 1 || lockout) && [targets.length > 1 && h("p", {}, named(targets)), lockout], line: commandOf(verb, targets),
+  const startsTasks = ["start", "restart"].includes(verb) && targets.length > 1;
+  act({ title, label, text: VERBS[verb][0], preview: startsTasks && { load: () => tasksAmong(targets) }, fields: (targets.length > 1 || lockout) && [targets.length > 1 && h("p", {}, named(targets)), lockout], line: commandOf(verb, targets),
     run: (attempt) => carryOut(attempt, { verb, targets }, subject) });
 }
 

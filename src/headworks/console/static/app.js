@@ -1,15 +1,16 @@
 // The application shell: menu, clock, login and connection banners. Start reading here; `console/__init__.py` explains how to add
 // a page.
 
-import { connect, isLost, isOutdated, isRefused, known, loadMe, loadZones, logIn, logOut, now, on, setLive } from "./connection.js";
+import { isLost, isOutdated, isRefused, known, loadMe, loadZones, now, on, setLive } from "./connection.js";
 import { updateButtons } from "./act.js";
 import { remembered } from "./choices.js";
 import { Dialog, faultText } from "./dialog.js";
 import { showKeys } from "./keys.js";
+import { followLoginLink, isLoginLink, logOut, resumeSession } from "./login.js";
 import { lastSeen, lostNodes } from "./nodes.js";
 import { Notice } from "./notices.js";
 import { PAGES } from "./pages.js";
-import { clock, command, count, h, s, span, time, zone } from "./parts.js";
+import { clock, count, h, s, span, time, zone } from "./parts.js";
 import { patch } from "./patch.js";
 import { about, loadPauses, pauseOfAll, pausedOn, resumeAll } from "./pauses.js";
 import { timeField } from "./times.js";
@@ -64,7 +65,7 @@ function drawPlatform() {
   if (!known.me) return;
   platform = known.me.platform;
   byId("platform").textContent = platform;
-  byId("host").textContent = known.host = known.me.host;
+  byId("host").textContent = known.me.host;
   drawMenu();
 }
 
@@ -80,10 +81,11 @@ function decoded(text) {
 }
 
 async function route(event) {
+  if (isLoginLink()) await followLoginLink();
+  if (!known.me) return;
   const [path, words] = location.hash.replace(/^#\/?/, "").split("?");
   const [name, ...args] = path.split("/").map(decoded);
   if (name === "main") return; // the skip link
-  if (name === "login") { await enter(args[0]); return; }
   const page = PAGES.find((entry) => entry.name === name) ?? PAGES[0];
   const wasScrolled = scrollY > 0;
   view?.end();
@@ -95,51 +97,14 @@ async function route(event) {
   if (event) main.focus({ preventScroll: true });
   main.setAttribute("aria-busy", "true"); // the previous page stays visible, but ignores clicks
   setTimeout(() => { if (view === mine && main.hasAttribute("aria-busy")) main.replaceChildren(h("h1", {}, page.title ?? args[0]), h("p", { class: "soft" }, "Loading …")); }, SLOW_MS);
-  if (known.me) await mine.draw();
+  await mine.draw();
   if (event && wasScrolled) scrollTo(0, 0);
-}
-
-// --- login
-
-async function enter(secret) {
-  history.replaceState(null, "", "#/"); // keep the spent login link out of the history
-  try {
-    await logIn(secret);
-  } catch (fault) {
-    askToLogIn(fault.message, fault.hint);
-  }
-  route();
-}
-
-function askToLogIn(message = "", hint = "") {
-  document.querySelector("dialog.login")?.remove();
-  const dialog = h("dialog", { class: "login", "aria-label": "Log in", oncancel: (event) => event.preventDefault() },
-    h("form", { method: "dialog", onsubmit: async (event) => {
-      event.preventDefault();
-      try {
-        await logIn(event.currentTarget.elements.secret.value.trim());
-        dialog.remove();
-        view?.draw();
-      } catch (fault) {
-        askToLogIn(fault.message, fault.hint);
-      }
-    } },
-    h("h2", {}, "Log in"),
-    message && h("p", { class: "bad", role: "alert" }, `${message}. ${hint}`),
-    h("p", {}, "Run this command to get a login link:"), command("hw console"),
-    h("label", {}, "Or enter a token", h("input", { name: "secret", type: "password", autocomplete: "current-password", required: true })),
-    h("button", { class: "first" }, "Log in")));
-  document.body.append(dialog);
-  dialog.showModal();
 }
 
 // --- connection state
 
 function drawState() {
   const banner = byId("banner");
-  const dialog = document.querySelector("dialog.login");
-  if (known.me) dialog?.remove();
-  else if (!dialog && !isLost()) askToLogIn();
   const text = isLost()
     ? [isRefused() ? "The console is reachable, but live updates are failing. " : "The connection to the console is lost. ", `${isRefused() ? NOT_LIVE : ""}This page is ${span((performance.now() - known.lost) / 1000)} old. New alerts are not shown. Reconnecting automatically.`]
     : known.away ? ["The platform is not responding. ", `Units keep running, but this page may be out of date. (${known.away})`] : null;
@@ -154,19 +119,31 @@ function drawState() {
     all && h("div", { class: "banner note", "data-key": "paused" }, h("strong", {}, `All schedules are paused${pausedOn()}`), about(all), " ", resumeAll()),
   ].filter(Boolean));
   byId("live").replaceChildren(known.stopped ? "Resume" : "Pause", h("span", { class: "long" }, " updates"));
-  byId("leave").hidden = !known.me;
+  byId("leave").hidden = !known.me || known.me.is_vouched_for;
   byId("leave").title = known.me ? `${known.me.name}, ${known.me.role}` : "";
   updateButtons();
   drawMenu();
 }
 
+/** An ended login leaves nothing of the platform on screen. */
+function clearPage() {
+  view?.end();
+  view = null;
+  main.replaceChildren();
+  byId("host").textContent = "";
+  byId("platform").textContent = platform = "Headworks";
+  document.documentElement.removeAttribute("data-wall");
+}
+
 let wasOld = false, wasIn = false;
 on("state", () => {
-  drawState();
-  if (known.me && !wasIn) drawPlatform(); // the user has just logged in
+  const hasEntered = known.me && !wasIn;
   wasIn = Boolean(known.me);
+  if (!known.me) clearPage();
+  drawState();
+  if (hasEntered) { route(); drawPlatform(); }
   const old = isOutdated();
-  if (wasOld && !old) { view?.soon(); drawPlatform(); }
+  if (wasOld && !old && known.me) { view?.soon(); drawPlatform(); }
   wasOld = old;
 });
 on("units", drawMenu);
@@ -240,23 +217,9 @@ setInterval(() => {
   if (isLost()) drawState();
 }, 1000);
 
-async function open() {
-  if (location.hash.startsWith("#/login/")) { await route(); return; }
-  const me = byId("me").textContent;
-  if (me) loadMe(JSON.parse(me));
-  else await loadMe().catch(() => {}); // reported by the banner
-  if (known.me) connect();
-  else askToLogIn();
-  const shown = route();
-  if (known.me) drawPlatform();
-  wasIn = Boolean(known.me);
-  await shown;
-}
-
 byId("unloaded").remove();
 addEventListener("hashchange", route);
-await open();
+const me = byId("me").textContent;
+byId("me").remove();
+await (isLoginLink() ? followLoginLink() : resumeSession(me ? JSON.parse(me) : null));
 setTimeout(() => { remembered("log-wrap"); timeField("", null); }); // warm up these slow APIs before the user opens a unit
-if (known.me && !wasIn) drawPlatform();
-wasIn = Boolean(known.me);
-drawState();

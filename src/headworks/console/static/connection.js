@@ -86,7 +86,7 @@ async function call(path, options) {
   }
   if (answer.ok) return body;
   const fault = new Fault({ message: `The console returned HTTP status ${answer.status}.`, ...body, status: answer.status });
-  if (fault.status === 401) { known.me = null; known.lost = 0; tell("state"); }
+  if (fault.status === 401) forgetSession();
   throw fault;
 }
 
@@ -118,13 +118,19 @@ export async function loadMe(me = null) {
   version ||= known.me.version; // the console may be replaced before the page is connected
 }
 export async function logIn(secret) {
-  known.me = await call("session", { method: "POST", body: JSON.stringify({ secret }) });
+  const me = await call("session", { method: "POST", body: JSON.stringify({ secret }) });
+  if (known.me) forgetSession(); // the link may be another person's
+  await loadMe(me);
   connect();
 }
-export async function logOut() {
-  await call("session", { method: "DELETE" });
-  known.me = null;
-  socket?.close();
+export const endSession = () => call("session", { method: "DELETE", signal: AbortSignal.timeout(DEAD_MS) });
+/** Drop everything that the login has given access to. */
+export function forgetSession() {
+  const old = socket;
+  socket = null;
+  old?.close();
+  clearTimeout(retry);
+  Object.assign(known, { me: null, counts: null, alerts: null, lost: 0, away: "", stopped: 0, pauses: [], nodes: [] });
   tell("state");
 }
 
@@ -152,6 +158,7 @@ export function setLive(live) {
 export function connect() {
   clearTimeout(retry);
   if (known.stopped) return;
+  tell("state");
   socket?.close();
   const mine = new WebSocket(new URL("live", document.baseURI).href.replace(/^http/, "ws"));
   socket = mine;
@@ -224,11 +231,13 @@ function takeRows(message) {
 }
 
 async function again() {
-  if (known.stopped) return;
+  if (known.stopped || !known.me) return;
   known.lost ||= performance.now();
   retry = setTimeout(async () => {
     try {
-      await loadMe();
+      const me = await call("session", { signal: AbortSignal.timeout(DEAD_MS) });
+      if (!known.me) return; // logged out meanwhile
+      await loadMe(me);
       answered++;
       connect();
     } catch (fault) {
@@ -300,5 +309,5 @@ setInterval(() => {
     tell("state");
   }
 }, 500);
-addEventListener("offline", () => { if (!known.stopped) known.lost ||= known.heard || 1; });
+addEventListener("offline", () => { if (known.me && !known.stopped) known.lost ||= known.heard || 1; });
 addEventListener("online", () => { if (known.me) connect(); });

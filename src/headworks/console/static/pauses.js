@@ -1,7 +1,7 @@
 // Pauses and resumes all schedules. All users see the reason.
 
 import { act, button } from "./act.js";
-import { carryOut, quoted } from "./actions.js";
+import { carryOut, named, quoted } from "./actions.js";
 import { get, known, nodeOf } from "./connection.js";
 import { h, time } from "./parts.js";
 
@@ -35,8 +35,13 @@ function askToPause() {
     run: (attempt) => carryOut(attempt, { verb: "pause", targets: [], args: { everything: true, ...(reason() && { reason: reason() }) } }, "all schedules") });
 }
 
+async function separatePauses() {
+  const pauses = (await get("v1/pauses")).pauses.filter((pause) => !pause.everything);
+  return { node: pauses.map((pause) => h("p", { class: "warn" }, `This also resumes ${named(pause.units)}, paused separately`, about(pause))) };
+}
+
 function askToResume() {
-  act({ title: "Resume all schedules", label: "Resume", text: "Schedules and triggers become active again. Runs that were scheduled during the pause are skipped.", line: forAll("resume"),
+  act({ preview: { load: separatePauses }, title: "Resume all schedules", label: "Resume", text: "Schedules and triggers become active again. Runs that were scheduled during the pause are skipped.", line: forAll("resume"),
     run: (attempt) => carryOut(attempt, { verb: "resume", targets: [], args: { everything: true } }, "all schedules") });
 }
 

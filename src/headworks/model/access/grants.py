@@ -43,6 +43,7 @@ class Credential(Struct, frozen=True):
     key: str = ""  # the type and Base64 data of an SSH public key
     read_only: bool = False  # limited to the role viewer
     parent: str = ""  # the key or token that opened it, and whose revocation ends it
+    browser: str = ""  # of a session
 
 
 class Revocation(Struct, frozen=True, order=True):
@@ -68,6 +69,7 @@ class AccessState(AccessRecords, frozen=True):
     restore_id: str = ""
     suspended: frozenset[str] = frozenset()  # restored grants, which may have been revoked after the backup
     secret_apps: dict[str, str] = {}  # by secret: the app whose deployer set it
+    used_at: dict[str, float] = {}  # by credential: about when this server last accepted it
 
     @property
     def console_scope(self) -> str:
@@ -148,6 +150,7 @@ class AccessState(AccessRecords, frozen=True):
             credentials=credentials,
             revocations={id: record for record, id in revocations[-REVOCATIONS_MAX:]},
             suspended=self.suspended.intersection(grants),
+            used_at={id: at for id, at in self.used_at.items() if id in credentials},
         )
 
 

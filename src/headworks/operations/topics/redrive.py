@@ -3,9 +3,12 @@
 A dedicated consumer group tracks the progress. Its offsets are committed in the transaction that writes the records, so
 each is sent exactly once, even across crashes. All dead letters are validated before the first is sent.
 
+The system process runs this module as a program (`system/api/streaming/dead_letters.py`).
+
 Read next: `streams/client/dead_letters.py`, `superseded.py`.
 """
 
+import sys
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -15,10 +18,15 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import NamedTuple
 
-from headworks.errors import Refused, Unavailable
+import msgspec
+
+from headworks.client import OUTAGE_TIMEOUT_S, Client
+from headworks.errors import Error, Refused, Unavailable
 from headworks.foundation.sizes import pluralize
 from headworks.home import Layout
+from headworks.model.records.redrive import Redriven, RedriveOptions
 from headworks.model.stage.specs import stage_of_group
+from headworks.operations.topics.connection import connected
 from headworks.operations.topics.records import follow_records
 from headworks.operations.topics.superseded import Supersession
 from headworks.stage.kafka import notes
@@ -37,16 +45,6 @@ TRANSACTION_RECORDS_MAX = 100
 SKIP = "use --skip-undeliverable to discard such dead letters and send the rest"
 
 
-class RedriveOptions(NamedTuple):
-    """The options of the command."""
-
-    limit: int | None = None
-    every_s: float = 0.0
-    all_readers: bool = False
-    skip_undeliverable: bool = False
-    overwrite: bool = False
-
-
 class Route(NamedTuple):
     """The destination of a dead letter. An empty `group` means all consumers."""
 
@@ -58,6 +56,7 @@ class Skip(StrEnum):
     """Why a dead letter is not sent, as the summary puts it."""
 
     UNDELIVERABLE = "skipped"
+    DISCARDED = "discarded"
     SUPERSEDED = "skipped as superseded by newer records"
 
 
@@ -86,6 +85,8 @@ class Routes:
 
     def address_of(self, letter: Record) -> Route | Skip:
         """Like `of`, regardless of newer records."""
+        if self._options.discard:
+            return Skip.DISCARDED
         source, group, offset = (header_text(letter, DEAD_HEADER + name) for name in ("topic", "group", "offset"))
         source = source or self.topic.removesuffix(DEAD)
         if header_text(letter, dead_letters.WINDOW_RESULT):
@@ -171,7 +172,10 @@ def _check(
     cluster: KafkaClient, starts: dict[TopicPartition, int], routes: Routes, options: RedriveOptions
 ) -> dict[TopicPartition, int]:
     """Raise Refused unless all selected dead letters can be sent or skipped. Returns the offsets after them."""
-    ends, checked = cluster.offsets(list(starts), END), dict(starts)
+    ends = cluster.offsets(list(starts), END)
+    if options.before is not None:
+        ends = {partition: min(end, options.before.get(partition[1], 0)) for partition, end in ends.items()}
+    checked = dict(starts)
     for partition, letter in islice(follow_records(cluster, dict(starts), ends), options.limit):
         if isinstance(routes.address_of(letter), Route) and not options.overwrite:
             routes.supersession.add(letter)
@@ -197,6 +201,8 @@ def _summary(name: str, outcomes: Counter[Route | Skip], routes: Routes) -> str:
         for route in outcomes
         if isinstance(route, Route) and routes.may_lack_reader(route)
     ]
+    if Skip.DISCARDED in outcomes:
+        return f"{pluralize(outcomes.total(), 'dead letter')} of {name} discarded"
     sent = pluralize(_count_sent(outcomes), "record")
     return "\n".join([f"{sent} sent back to {name}{parts and ': '}{parts}", *warnings])
 
@@ -224,3 +230,20 @@ def _send(writer: Transactions, topic: str, batch: Sequence[tuple[int, Record]],
         writer.abort()
         raise
     return outcomes
+
+
+def main(home: str) -> None:
+    """Read a topic's name and the options from stdin, and print the response or the error."""
+    name, options = msgspec.json.decode(sys.stdin.buffer.read(), type=tuple[str, RedriveOptions])
+    client = Client(home, away_s=OUTAGE_TIMEOUT_S)
+    try:
+        with connected(client) as (cluster, _):
+            summary, *warnings = redrive_records(cluster, name, options, client.home).splitlines()
+        output: object = Redriven(summary, warnings)
+    except Error as error:
+        output = {"error": error.to_dict()}
+    sys.stdout.buffer.write(msgspec.json.encode(output))
+
+
+if __name__ == "__main__":
+    main(sys.argv[1])

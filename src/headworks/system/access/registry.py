@@ -28,6 +28,7 @@ LINK_S = 600.0
 GRANTS_MAX = 1000  # and as many tokens of `hw console`
 SESSIONS_MAX = 1000  # and as many links; beyond this, the oldest is evicted
 SECRET_APPS_MAX = 1000
+USE_STORED_S = 3600.0  # the last use of a credential is written at most this often
 EXPIRY_POLL_S = 1.0  # expiry follows the wall clock, which may step
 NAME_HINT = "use up to 64 letters, digits, `-` and `_`, beginning and ending with a letter or digit"
 
@@ -40,6 +41,7 @@ class GrantRegistry:
         self.damaged_file = home / f"{Layout.ACCESS}.damaged"
         self.on_change: list[Callable[[], None]] = []
         self._state: AccessState | None = None
+        self._used_at: dict[str, float] = {}
 
     @property
     def state(self) -> AccessState:
@@ -110,6 +112,19 @@ class GrantRegistry:
     def lookup(self, id: str) -> tuple[AccessGrant, Credential] | None:
         """Return a credential with its grant, if this server accepts it."""
         return self.state.lookup(id, self.now())
+
+    def last_use(self, id: str) -> float:
+        """When this server last accepted a credential; 0 if it never has."""
+        return self._used_at.get(id) or self.state.used_at.get(id, 0.0)
+
+    def note_use(self, id: str) -> None:
+        """Record that a credential was accepted. A full disk must not lock its user out."""
+        now = self.now()
+        self._used_at[id] = now
+        if abs(now - self.state.used_at.get(id, 0.0)) > USE_STORED_S:
+            self._used_at = {other: at for other, at in self._used_at.items() if other in self.state.credentials}
+            with suppress(Unavailable):
+                self.save(replace(self.state, used_at=self.state.used_at | self._used_at))
 
     async def until_ended(self, id: str) -> None:
         """Wait until a credential is revoked or expires."""
@@ -207,16 +222,17 @@ class GrantRegistry:
         """Create a link that opens one session. It ends with the credential `parent`."""
         return self._open(grant, Credential("", grant.id, "link", read_only=read_only, parent=parent), LINK_S, [])
 
-    def log_in(self, secret: str) -> str:
+    def log_in(self, secret: str, browser: str = "") -> str:
         """Open a session with a link or a token. A link is consumed."""
         match = self.lookup(digest_of(secret))
         if match is None or match[1].kind not in ("link", "token"):
-            hint = "login links are single-use and expire after 10 minutes; run `hw console` for a new one"
+            hint = "a link works once, within 10 minutes; ask an administrator for a new one, or run `hw console`"
             raise Denied("cannot log in: this link or token is not valid", hint=hint, code="bad_token")
         grant, used = match
+        session = replace(used, kind="session", browser=browser)
         if used.kind == "link":
-            return self._open(grant, replace(used, kind="session"), CONSOLE_SESSION_S, [used])
-        return self._open(grant, replace(used, kind="session", parent=used.id), CONSOLE_SESSION_S, [])
+            return self._open(grant, session, CONSOLE_SESSION_S, [used])
+        return self._open(grant, replace(session, parent=used.id), CONSOLE_SESSION_S, [])
 
     def _open(self, grant: AccessGrant, template: Credential, ttl_s: float, consumed: list[Credential]) -> str:
         if grant.app:

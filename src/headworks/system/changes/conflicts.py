@@ -4,7 +4,8 @@ from collections.abc import Iterable
 
 from headworks.model.changes import ChangeRecord
 
-_ADDITIONS = frozenset({"alert note", "note add", "login"})  # they neither depend on other changes nor affect them
+# These neither depend on other changes nor affect them.
+_ADDITIONS = frozenset({"access link", "alert note", "login", "note add"})
 
 
 def intervening(change: ChangeRecord, seen_at: float, others: Iterable[ChangeRecord]) -> ChangeRecord | None:

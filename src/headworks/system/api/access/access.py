@@ -7,7 +7,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from headworks.errors import Conflict, NotFound, Refused, Unavailable
+from headworks.errors import Conflict, Denied, NotFound, Refused, Unavailable
 from headworks.host.authorized_keys import fingerprint, parse_public_key
 from headworks.model.access.grants import SHORT_ID_CHARS, AccessGrant, AccessRecords
 from headworks.model.cluster.merged_response import Unreachable
@@ -38,7 +38,7 @@ class NewGrant(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class CredentialShape(Struct, frozen=True):
-    """A key, token, link or session. `here`: this server accepts it."""
+    """A key, token, link or session. `here`: this server accepts it, most recently at `used_at` or never."""
 
     id: str
     kind: str
@@ -46,10 +46,15 @@ class CredentialShape(Struct, frozen=True):
     until_at: float
     fingerprint: str
     here: bool
+    browser: str
+    used_at: float
 
 
 class GrantShape(Struct, frozen=True):
-    """A grant. `until_at` is 0 if it does not expire. `suspended`: restored from a backup, and not yet resumed."""
+    """A grant. `until_at` is 0 if it does not expire. `suspended`: restored from a backup, and not yet resumed.
+
+    `has_links`: `hw access link` accepts it.
+    """
 
     name: str
     role: str
@@ -58,6 +63,7 @@ class GrantShape(Struct, frozen=True):
     until_at: float
     suspended: bool
     credentials: list[CredentialShape]
+    has_links: bool
 
 
 class GrantList(Struct, frozen=True):
@@ -90,6 +96,8 @@ def grant_shapes(registry: GrantRegistry, grants: Sequence[AccessGrant]) -> list
             credential.until_at,
             fingerprint(credential.key) if credential.key else "",
             registry.lookup(credential.id) is not None,
+            credential.browser,
+            registry.last_use(credential.id),
         )
         by_grant.setdefault(credential.grant, []).append(shape)
     suspended = registry.state.suspended
@@ -102,6 +110,7 @@ def grant_shapes(registry: GrantRegistry, grants: Sequence[AccessGrant]) -> list
             grant.until_at,
             grant.id in suspended,
             by_grant.get(grant.id, []),
+            has_links=not (grant.server or grant.app or grant.id in suspended),
         )
         for grant in grants
     ]
@@ -123,11 +132,12 @@ async def own_grant(context: ApiContext, http: Http) -> OwnGrant:
     return OwnGrant(caller.name, caller.role, caller.app, caller.until_at)
 
 
-@endpoint("POST", "/v1/access", role="admin", body=NewGrant)
+@endpoint("POST", "/v1/access", role="admin", admin_console=True, body=NewGrant)
 async def add_grant(context: ApiContext, http: Http) -> GrantList:
     """Create a grant on all servers."""
     body = await body_of(http, NewGrant, BODY_BYTES_MAX)
     access = context.access
+    _check_browser_may_give(http, body.role, is_only_login=not (body.keys or body.token or body.app))
     if body.app and not body.keys and not body.token:
         raise Refused("cannot add a grant for an app without a credential", hint="add `--key FILE` or `--token`")
     keys = [parse_public_key(text) for text in body.keys]
@@ -158,7 +168,7 @@ async def revoke_grant(context: ApiContext, http: Http) -> GrantList:
     return await list_grants(context, http)
 
 
-@endpoint("POST", "/v1/access/{name}/link", role="admin")
+@endpoint("POST", "/v1/access/{name}/link", role="admin", admin_console=True)
 async def link_grant(context: ApiContext, http: Http) -> GivenAccess:
     """Create a login link for a grant."""
     name, registry = http.path_params["name"], context.access.registry
@@ -166,6 +176,7 @@ async def link_grant(context: ApiContext, http: Http) -> GivenAccess:
     if grant is None or grant.id in registry.state.suspended:
         hint = "list grants with `hw access ls`"
         raise NotFound(f"cannot find an active grant {name[:80]!r}", hint=hint, code="no_such_grant")
+    _check_browser_may_give(http, grant.role)
     return login_link(context, registry.link(grant))
 
 
@@ -184,6 +195,14 @@ async def exchange_grants(context: ApiContext, http: Http) -> AccessRecords:
     context.access.merge(await body_of(http, AccessRecords))
     await _update_keys(context)
     return context.access.registry.state.offer()
+
+
+def _check_browser_may_give(http: Http, role: str, *, is_only_login: bool = True) -> None:
+    """A stolen session must not be able to create lasting access that changes the platform."""
+    caller = grant_of(http)
+    if caller is not None and caller.in_console and not (is_only_login and role in ("viewer", "responder")):
+        message = "cannot give this access in the console: it creates only logins for viewers and responders"
+        raise Denied(message, hint="use `hw access`", code="role")
 
 
 async def _update_keys(context: ApiContext) -> None:

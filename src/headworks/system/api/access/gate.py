@@ -53,6 +53,7 @@ class GrantGate:
         if match is None or match[1].kind == "link":
             raise grant_ended()
         grant, credential = match
+        access.registry.note_use(id)
         return Caller(
             grant.name, role_of(grant, credential), grant.app, credential.kind != "key", id, credential.until_at
         )

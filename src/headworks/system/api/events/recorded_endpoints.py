@@ -32,6 +32,9 @@ DESCRIPTIONS = {
     "DELETE /v1/console": Description("console stop"),
     "POST /v1/console/access": Description("access add", "name", "role"),
     "DELETE /v1/console/access/{name}": Description("access rm"),
+    "POST /v1/dead-letters/{topic}": Description(
+        "topic redrive", "", "limit all_readers skip_undeliverable overwrite discard"
+    ),
     "DELETE /v1/devices": Description("values rm", "key topic"),
     "POST /v1/disk/kept": Description("keep", "name", "kind keep"),
     "POST /v1/groups/{group:path}/offsets": Description("group reset", "topic", "offsets"),

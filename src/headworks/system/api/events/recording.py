@@ -14,9 +14,11 @@ from starlette.responses import Response
 
 from headworks.config.differences.adopted_topics import newly_declared, with_adoption_risks
 from headworks.config.differences.compare import changed_settings
+from headworks.config.differences.masking import masked
 from headworks.config.known_secrets import redactor_for_plan
 from headworks.errors import Conflict, Refused
 from headworks.foundation.http_client import ORIGIN_HEADER, REQUEST_KEY_HEADER, SEEN_AT_HEADER
+from headworks.foundation.redact import Redactor
 from headworks.host.pending_changes import PendingChange
 from headworks.model.changes import ChangeRecord, Origin, SettingChange
 from headworks.model.specs import PlatformSpec
@@ -31,6 +33,7 @@ from headworks.system.changes.entries import summary
 from headworks.system.changes.recorder import DATA_ACTIONS, UNIT
 from headworks.system.processes.actual_topics import actual_topics
 
+REQUEST_OPTIONS = ("again", "at", "first", "last", "reason", "until", "force")  # other `args` may hold data
 Route = Callable[[Http], Awaitable[Response]]
 _current: ContextVar[ChangeRecord] = ContextVar("change")
 
@@ -66,6 +69,7 @@ async def refuse_if_outdated(context: ApiContext, http: Http) -> Http:
         except ValueError:
             raise Refused(f"cannot use the header {SEEN_AT_HEADER}: it must be a Unix time") from None
         http, _ = await buffered(http)  # the body names the subjects
+        await context.changes.collect()  # the changes of commands that bypass the API
         other = intervening(record, seen_at, [*context.changes.recent, *context.changes.in_progress])
         if other is not None:
             message = f"cannot make this change: {other.by} has acted first, with `{summary(other)}`"
@@ -185,6 +189,8 @@ class _Call:
         record.subjects = [*path.values(), *subjects]
         details = {name: self._words(name) for name in self._description.details.split()}
         record.details = " ".join(f"{name}={','.join(words)}" for name, words in details.items() if words)
+        if isinstance(args := self._declared_field("args"), dict):
+            record.details = " ".join(filter(None, [record.details, _request_details(args)]))
         record.action = "".join(self._words("verb")) or record.action
         if self._declared.path == "/v1/console/access" and not record.subjects:
             record.action = "console link"
@@ -216,6 +222,14 @@ class _Call:
             record.details = f"{_value(result, 'from') or '(none)'} → {release} {record.details}".strip()
         is_unchanged = _value(result, "changed") is False or (record.action == "apply" and not record.request)
         return not is_unchanged
+
+
+def _request_details(args: dict[str, Any]) -> str:
+    """The options of a request, then a task's arguments. Known secrets are redacted when the entry is stored."""
+    words = [f"{name}={args[name]}" for name in REQUEST_OPTIONS if name in args]
+    if isinstance(arguments := args.get("arguments"), list) and arguments:
+        words += ["--", masked("", tuple(map(str, arguments)), Redactor([]))]
+    return " ".join(words)
 
 
 def _fields_of(content: bytes) -> dict[str, msgspec.Raw]:

@@ -4,7 +4,7 @@ The console process resolves cookies and tokens through these endpoints, so it n
 """
 
 import asyncio
-from typing import Literal, cast
+from typing import Annotated, Literal, cast
 
 import msgspec
 
@@ -71,6 +71,7 @@ class Secret(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Body of POST /v1/console/sessions: the secret of a login link or token."""
 
     secret: str
+    browser: Annotated[str, msgspec.Meta(max_length=80)] = ""
 
 
 def _state(context: ApiContext, problem: str) -> ConsoleState:
@@ -162,7 +163,7 @@ async def remove_access(context: ApiContext, http: Http) -> AccessList:
 async def log_in(context: ApiContext, http: Http) -> GivenAccess:
     """Open a console session with a login link or token."""
     body = await body_of(http, Secret, BODY_BYTES_MAX)
-    given = _given(context, context.access.registry.log_in(body.secret))
+    given = _given(context, context.access.registry.log_in(body.secret, body.browser))
     name, id = given.access.name, digest_of(given.secret)[:SHORT_ID_CHARS]
     record = ChangeRecord(f"login-{id}", given.access.since_at, f"{name} (console)", "login", "done")
     record.subjects = [id]

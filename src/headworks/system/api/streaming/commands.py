@@ -5,18 +5,15 @@ These commands need the stage's user, files and secrets, so the stage's node run
 Called by `operations/topics/stage_commands.py`.
 """
 
-import asyncio
-import subprocess
-import sys
-
 import msgspec
 
-from headworks.errors import Error, NotFound
+from headworks.errors import NotFound
 from headworks.model.stage.commands import StageCommand, StageCommandResult
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.forwarding.other_nodes import check_node
 from headworks.system.api.request_body import body_of
+from headworks.system.api.streaming.programs import run_program
 from headworks.system.cluster.membership import ONE_NODE
 from headworks.system.cluster.peers import Question, decode_response
 
@@ -39,18 +36,8 @@ async def run_stage_command(context: ApiContext, http: Http) -> StageCommandResu
     if context.nodes.identity is None:
         raise NotFound(f"cannot find node {body.node[:80]!r}: this platform is not part of a cluster", hint=ONE_NODE)
     if check_node(context, body.node) == context.nodes.identity.name:
-        return await asyncio.to_thread(_run, context, body.command)
+        return msgspec.convert(await run_program(context, PROGRAM, body.command), StageCommandResult)
     request = Question("POST", PATH, msgspec.json.encode(body))
     response = await context.nodes.peers.request_long_running(body.node, request, RESPONSE_S)
     result: StageCommandResult = decode_response(body.node, response, StageCommandResult)
     return result
-
-
-def _run(context: ApiContext, command: StageCommand) -> StageCommandResult:
-    """This node's secrets are redacted from the result."""
-    arguments = [sys.executable, "-P", "-m", PROGRAM, context.home]
-    done = subprocess.run(arguments, input=msgspec.json.encode(command), stdout=subprocess.PIPE, check=False)
-    if done.returncode:
-        message = f"cannot act for {command.stage[:80]}: {PROGRAM} exited with status {done.returncode}"
-        raise Error(message, hint="run the command on that node")
-    return msgspec.convert(context.secrets.redactor().cleaned(msgspec.json.decode(done.stdout)), StageCommandResult)
