@@ -284,6 +284,8 @@ class CredentialShape(TypedDict):
     until_at: float
     fingerprint: str
     here: bool
+    browser: str
+    used_at: float
 
 class DeliveryResult(TypedDict):
     number: int
@@ -475,6 +477,7 @@ class GrantShape(TypedDict):
     until_at: float
     suspended: bool
     credentials: list[CredentialShape]
+    has_links: bool
 
 HealthPart = TypedDict(
     "HealthPart",

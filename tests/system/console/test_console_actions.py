@@ -62,7 +62,10 @@ def test_an_action_on_all_filtered_units_has_one_result_for_each(platform: Platf
     tab.page.get_by_role("checkbox", name="Select all rows").check()
     tab.page.get_by_role("group", name="Selected units").get_by_role("button", name="Restart", exact=True).click()
     platform.ask("hold", "main/pump-1")  # by another user, while the dialog is open
-    tab.page.get_by_role("dialog").get_by_role("button", name="Restart", exact=True).click()
+    tab.allow("409")
+    agree(tab)
+    expect(tab.page.get_by_role("dialog").get_by_role("alert")).to_contain_text("has acted first, with `hold pump-1`")
+    agree(tab)
     results = tab.page.get_by_role("log", name="Results of actions")
     expect(results).to_contain_text("Restart 3 units: 2 done, 1 failed")
     expect(results.get_by_role("listitem")).to_have_count(3)

@@ -96,8 +96,9 @@ OF_APPS = {
     "Resume deployment",
     "Cancel deployment",
 }  # test_console_versions.py
-OF_EPISODES = {"Add note"}  # test_console_alarm_night.py
+OF_EPISODES = {"Add note …"}  # test_console_alarm_night.py
 OF_SHIFTS = {"Silence …", "End silence", "Retire …", "Redrive", "Sample"}  # test_console_shift.py
+OF_OTHER_PAGES = {"Discard", "Add a person …", "Login link"}  # test_console_action_faults.py
 DAILY = {"restart", "backfill", "Acknowledge", "Reset offsets", "Pause all"}  # the others are tried each night
 
 
@@ -108,7 +109,7 @@ def test_every_button_is_covered() -> None:
     named = set(re.findall(r"^  (\w+): \[", verbs[1], re.MULTILINE))
     calls = re.findall(r"(?<![\w./])button\((?!label)(?=(.*))", code)
     labels = {match[1] if (match := re.match(r'\[?"([^"]+)"', call)) else call for call in calls}
-    assert named | (labels - {"Backfill …"}) == BUTTONS.keys() | OF_APPS | OF_EPISODES | OF_SHIFTS
+    assert named | (labels - {"Backfill …"}) == BUTTONS.keys() | OF_APPS | OF_EPISODES | OF_SHIFTS | OF_OTHER_PAGES
 
 
 @pytest.fixture(scope="module")
@@ -219,7 +220,11 @@ def on_page(platform: Platform, tab: Tab, name: str) -> Locator:
         tab.page.get_by_role("checkbox", name="Select all rows").check()
         tab.page.get_by_role("group", name="Selected units").get_by_role("button", name="Restart", exact=True).click()
         call(platform, ask("hold", button.about))  # while the dialog is open: held units are not offered a restart
-        tab.page.get_by_role("dialog").get_by_role("button", name="Restart", exact=True).click()
+        tab.allow("409")
+        confirm = tab.page.get_by_role("dialog").get_by_role("button", name="Restart", exact=True)
+        confirm.click()
+        expect(tab.page.get_by_role("dialog").get_by_role("alert")).to_contain_text("has acted first")
+        confirm.click()
         expect(tab.page.locator(".notice.bad").last).to_contain_text("1 failed")
         return tab.page.get_by_role("button", name=name)
     label = re.compile(
@@ -231,7 +236,7 @@ def on_page(platform: Platform, tab: Tab, name: str) -> Locator:
 def carry_out(tab: Tab, button: Locator, name: str) -> list[str]:
     """Press, confirm and check the result. Return the command that the dialog shows."""
     button.click()
-    lines = [] if name == "Unacknowledge" else [agree(tab)]  # not destructive, so no confirmation
+    lines = [agree(tab)]
     results = tab.page.locator(".notice")
     expect(results.last).to_have_class(re.compile("bad" if name in FAILING else "good"))
     expect(results.last).to_be_in_viewport()
@@ -293,3 +298,9 @@ def test_every_button_works_at_the_other_widths_and_themes(platform: Platform, b
             events = compared.events(press)
             fails = name in (*FAILING, "cancel")  # that ends the request of the start that waited
             assert any(kind.startswith("RequestFailed") for kind in events) == fails, (name, events)
+
+
+def test_only_the_shared_dialog_sends_changes() -> None:
+    """A page that posted by itself would have no request ID. `upgrades.js` only asks for a plan."""
+    imports = re.compile(r"^import \{[^}]*\bpost\b", re.MULTILINE)
+    assert {path.name for path in STATIC.rglob("*.js") if imports.search(path.read_text())} == {"act.js", "upgrades.js"}

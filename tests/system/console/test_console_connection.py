@@ -11,7 +11,6 @@ from playwright.sync_api import Browser, Route, expect
 from support.browser import Tab, browsing
 from support.platform import Platform, running, service
 from support.processes import with_environment
-from support.waiting import wait_for
 
 
 @pytest.fixture(scope="module")
@@ -99,47 +98,26 @@ def refuse(status: int, body: str, route: Route) -> None:
 
 
 @pytest.mark.slow
-def test_each_failure_of_an_action_has_its_reason_at_the_button(tab: Tab, platform: Platform) -> None:
-    answers = {
-        403: "cannot make changes: alice has read-only access",
-        409: "cannot do this: it was changed meanwhile",
-        500: "The console returned HTTP status 500",
-        504: "The console returned HTTP status 504",
+def test_each_failure_of_an_action_is_shown_in_its_dialog(tab: Tab, platform: Platform) -> None:
+    responses = {
+        403: ('{"message": "alice has read-only access", "code": "viewer"}', "alice has read-only access"),
+        503: ('{"message": "edge-1 is unreachable", "code": "node_away"}', "edge-1 is unreachable"),
+        504: ("Gateway Timeout", "No response yet"),
     }
-    words = {403: "not allowed", 409: "conflict", 500: "server error", 504: "timed out"}
-    stop = tab.page.get_by_role("main").get_by_role("button", name="Stop", exact=True)
     tab.open("unit/main%2Fweb-03")
-    notices = tab.page.get_by_role("log", name="Results of actions")
-    for status, says in answers.items():
+    stop = tab.page.get_by_role("main").get_by_role("button", name="Stop", exact=True)
+    stop.click()
+    dialog = tab.page.get_by_role("dialog")
+    for status, (body, text) in responses.items():
         tab.allow(str(status))
-        body = "Internal Server Error" if status >= 500 else f'{{"message": "{says}", "hint": ""}}'
         tab.page.route("**/v1/requests", partial(refuse, status, body))
-        tab.page.get_by_role("button", name="Stop", exact=True).click()
-        tab.page.get_by_role("dialog").get_by_role("button", name="Stop", exact=True).click()
-        expect(notices).to_contain_text(says)
-        expect(stop).to_have_attribute("data-result", words[status])
-        tab.page.unroute("**/v1/requests")
+        dialog.get_by_role("button", name="Stop", exact=True).click()
+        expect(dialog.get_by_role("alert")).to_contain_text(text)
+    dialog.get_by_role("button", name="Cancel").click()
+    notices = tab.page.get_by_role("log", name="Results of actions")
+    expect(notices).to_contain_text("It is not known whether this took effect")
+    expect(stop).to_have_attribute("data-result", "failed")
+    tab.page.unroute("**/v1/requests")
     notices.get_by_role("button", name="Close").last.click()
     expect(tab.page.locator("[data-result]")).to_have_count(0)
-    expect(tab.page.get_by_role("definition").filter(has_text="ready for")).to_be_visible()
     assert platform.instance("main/web-03")["found"] == "ready"
-
-
-@pytest.mark.slow
-def test_a_button_shows_a_timeout_and_then_the_completion(tab: Tab) -> None:
-    tab.open("unit/main%2Fweb-04")
-    tab.page.evaluate("""() => {
-        const real = fetch;
-        window.late = true;
-        window.words = [];
-        window.fetch = (path, options) => real(path, late && path.endsWith("v1/requests")
-            ? { ...options, signal: AbortSignal.abort(new DOMException("", "TimeoutError")) } : options);
-        new MutationObserver((changes) => changes.forEach(({ target }) => {
-            words.push(target.dataset.result);
-            if (target.dataset.result === "timed out …") late = false;
-        })).observe(document.body, { subtree: true, attributeFilter: ["data-result"] });
-    }""")
-    tab.page.get_by_role("button", name="Restart", exact=True).click()
-    tab.page.get_by_role("dialog").get_by_role("button", name="Restart", exact=True).click()
-    wait_for(lambda: "done" in tab.page.evaluate("words"), "the result at the button")  # it is there only for a while
-    assert "timed out …" in tab.page.evaluate("words")

@@ -54,7 +54,7 @@ def test_the_token_of_an_app_gets_no_data_of_the_whole_platform(console: Console
         "status",
     ):
         assert console.call("GET", f"/{path}", authorization=f"Bearer {token}").json["code"] == "other_app"
-    for path in ("/session", "/redrive", "/preview"):
+    for path in ("/session", "/preview"):
         assert (
             console.call("POST", path, {"secret": token}, authorization=f"Bearer {token}").json["code"] == "other_app"
         )

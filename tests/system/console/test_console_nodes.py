@@ -56,6 +56,11 @@ def row_of(tab: Tab, name: str) -> Locator:
     return tab.page.locator(f'tr[data-key="main/{name}"]')
 
 
+def menu_pages(tab: Tab) -> list[str]:
+    links = tab.page.get_by_role("navigation", name="Pages").get_by_role("link").all()
+    return [*(str(link.get_attribute("href")).removeprefix("#/") for link in links), "history", "silences", "values"]
+
+
 def results(tab: Tab) -> Locator:
     return tab.page.get_by_role("log", name="Results of actions")
 
@@ -166,6 +171,15 @@ def test_an_unresponsive_node_becomes_unknown_and_the_others_stay_usable(nodes: 
         tab.check_access()
         tab.picture("nodes-overview")
         assert "edge-2</b> <span>is unreachable" in tab.page.request.get(f"{tab.url}status").text()
+        for page in menu_pages(tab):
+            tab.open(page)
+            expect(tab.page.locator("main:not([aria-busy]) h1")).not_to_have_text("Page unavailable")
+            expect(tab.page.locator("#notes")).to_contain_text("edge-2 is unreachable")
+        tab.open("silences")
+        tab.page.get_by_role("button", name="Silence …").click()
+        tab.page.get_by_role("dialog").get_by_role("textbox").first.fill("api")
+        agree(tab)
+        expect(tab.page.get_by_role("dialog")).to_contain_text("Not applied on unreachable nodes: edge-2")
         tab.open("unit/main%2Fapi%40edge-2")
         expect(tab.page.get_by_role("main")).to_contain_text("unknown, last seen")
     expect(tab.page.get_by_role("log", name="Output of api@edge-2")).to_contain_text("hello from edge-2")

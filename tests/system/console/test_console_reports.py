@@ -140,7 +140,7 @@ def test_only_valid_tokens_of_the_whole_platform_read_reports(plant: Plant) -> N
 
     operator = basic(hw("access", "add", "alice", "--role", "operator", "--token").good().out.strip())
     elsewhere = [("GET", path) for path in ("/api/v1/units", "/session", "/reports", "/reports/energy.csv")]
-    for method, path in (*elsewhere, ("POST", "/api/v1/requests"), ("POST", url), ("POST", "/redrive")):
+    for method, path in (*elsewhere, ("POST", "/api/v1/requests"), ("POST", url), ("POST", "/preview")):
         response = plant.get(path, operator, method)
         assert (response.status, response.headers["www-authenticate"]) == (401, None)
 

@@ -7,7 +7,7 @@ import pytest
 from support.console_application import call
 
 CHANGES = (
-    "/redrive",
+    "/api/v1/dead-letters/raw",
     "/preview",
     *(f"/api/v1/{path}" for path in ("alerts/a", "acknowledgements", "silences", "silences/1", "retirements")),
 )
@@ -21,10 +21,10 @@ def test_a_change_needs_a_login_and_an_origin(tmp_path: Path, path: str) -> None
     assert call(tmp_path, "POST", path, user="alice")[1]["code"] == "bad_origin"
 
 
-@pytest.mark.parametrize("path", ["/redrive", "/preview"])  # the system process checks the roles of API requests
-def test_a_command_needs_an_operator(tmp_path: Path, path: str) -> None:
-    assert call(tmp_path, "POST", path, user="alice", origin=ORIGIN)[1]["code"] == "bad_body"
-    status, error = call(tmp_path, "POST", path, user="bob", origin=ORIGIN)
+def test_a_command_needs_an_operator(tmp_path: Path) -> None:
+    """The system process checks the roles of API requests."""
+    assert call(tmp_path, "POST", "/preview", user="alice", origin=ORIGIN)[1]["code"] == "bad_body"
+    status, error = call(tmp_path, "POST", "/preview", user="bob", origin=ORIGIN)
     assert (status, error["code"]) == (403, "viewer")
     assert "bob has read-only access" in error["message"] and "operator" in error["hint"]
 
@@ -32,7 +32,6 @@ def test_a_command_needs_an_operator(tmp_path: Path, path: str) -> None:
 @pytest.mark.parametrize("topic", [None, 7, "", "a b", "../a"])
 def test_a_command_needs_a_valid_name(tmp_path: Path, topic: object) -> None:
     assert call(tmp_path, "POST", "/preview", {"stage": topic}, user="alice", origin=ORIGIN)[1]["code"] == "bad_body"
-    assert call(tmp_path, "POST", "/redrive", {"topic": topic}, user="alice", origin=ORIGIN)[1]["code"] == "bad_body"
 
 
 def test_the_alert_list_needs_a_login_and_a_valid_query(tmp_path: Path) -> None:

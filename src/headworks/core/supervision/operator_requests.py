@@ -231,7 +231,11 @@ def _with_start(starts: tuple[Start, ...], start: Start) -> tuple[Start, ...]:
 def _pause(draft: Draft, unit: str, request: Request, now: Now) -> None:
     until, reason = float(request.args.get("until") or NEVER), str(request.args.get("reason") or "")
     pause = Pause(request.by, now.wall, reason, bool(request.args.get("everything")))
-    put_trigger_state(draft, msgspec.structs.replace(draft.trigger_states[unit], paused_until=until, pause=pause))
+    current = draft.trigger_states[unit]
+    has_own_pause = current.pause is not None and not current.pause.everything
+    if pause.everything and has_own_pause and (current.paused_until or 0.0) >= until:
+        return  # pausing everything must neither shorten that pause nor hide its reason
+    put_trigger_state(draft, msgspec.structs.replace(current, paused_until=until, pause=pause))
     text = f"by {request.by}: {reason}" if reason else f"by {request.by}"
     record_event(draft, "TriggersPaused", unit, now, text, until=None if until == NEVER else until)
 

@@ -165,6 +165,8 @@ def redrive_records(cluster: KafkaClient, name: str, options: RedriveOptions, ho
                 raise Refused(message, hint=error.hint) from error
             waiting = chain(batch, waiting)  # the topic now rejects one of them; retry singly to find it
             batch_size = 1
+    if options.discard:
+        return f"{pluralize(outcomes.total(), 'dead letter')} of {name} discarded"
     return _summary(name, outcomes, routes)
 
 
@@ -201,8 +203,6 @@ def _summary(name: str, outcomes: Counter[Route | Skip], routes: Routes) -> str:
         for route in outcomes
         if isinstance(route, Route) and routes.may_lack_reader(route)
     ]
-    if Skip.DISCARDED in outcomes:
-        return f"{pluralize(outcomes.total(), 'dead letter')} of {name} discarded"
     sent = pluralize(_count_sent(outcomes), "record")
     return "\n".join([f"{sent} sent back to {name}{parts and ': '}{parts}", *warnings])
 

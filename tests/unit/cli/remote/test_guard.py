@@ -131,7 +131,6 @@ def test_a_declaration_applies_only_to_its_command() -> None:
         ("viewer", "topic tail shared:logs", Denied),
         ("viewer", "topic tail __consumer_offsets", Denied),
         ("viewer", "topic produce t --csv /missing", Denied),
-        ("operator", "topic redrive raw --skip-undeliverable", Denied),
         ("operator", "topic reset g logs --to latest", Denied),
         ("operator", "upgrade", Denied),
         ("operator", "upgrade 0.4.0", Denied),
