@@ -864,6 +864,7 @@ class RecordCounts(TypedDict):
     dead: int
     pending: int
     delivered_unmatched: int
+    expired: int
 
 class Redundancy(TypedDict):
     servers: list[str]

@@ -1,10 +1,11 @@
-"""Server addresses and TLS options, shared by the network connectors."""
+"""Server addresses and options, shared by the network connectors."""
 
 import re
 from urllib.parse import urlsplit
 
-from headworks.connector_api.declaration import Problem
+from headworks.connector_api.declaration import Option, Problem, interval
 from headworks.foundation.client_tls import FILE_OPTIONS, ClientTls
+from headworks.foundation.durations import duration
 from headworks.model.stage.specs import Address
 
 _HOST = re.compile(r"(?:[\w-]{1,63}\.)*[\w-]{0,63}|[0-9a-f.]*:[0-9a-f:.]+", re.ASCII)
@@ -37,3 +38,11 @@ def server_problem(address: Address) -> Problem | None:
     if (tls := ClientTls.from_options(address.options)).key and not tls.certificate:
         return Problem("a client key requires `certificate`", "add `&certificate=client.pem`")
     return None
+
+
+def _check_max_age(value: str) -> Problem | None:
+    is_valid = interval(value) is None and 1 <= duration(value) <= 365 * 86_400
+    return None if is_valid else Problem("`max_age` must be a duration from 1s to 365d", "write `max_age=10s`")
+
+
+MAX_AGE = Option(_check_max_age, "For a target, skip records that are older than this at an attempt", "unlimited")

@@ -8,7 +8,7 @@ import http.client
 import logging
 import ssl
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from email.utils import mktime_tz, parsedate_tz
 from math import inf
@@ -91,13 +91,18 @@ class HttpSession:
         self._reusable_until = -inf
 
     def request(
-        self, method: str, resource: str, headers: Mapping[str, str], body: bytes | None, size_bytes_max: int
+        self,
+        method: str,
+        resource: str,
+        headers: Mapping[str, str],
+        body: Iterable[bytes] | bytes | None,
+        size_bytes_max: int,
     ) -> Response:
         """Request a path with its query. Raises Unavailable if there is no response."""
         return self._read(self.send(method, resource, headers, body), size_bytes_max)
 
     def send(
-        self, method: str, resource: str, headers: Mapping[str, str], body: bytes | None
+        self, method: str, resource: str, headers: Mapping[str, str], body: Iterable[bytes] | bytes | None
     ) -> urllib3.BaseHTTPResponse:
         """Like `request`, but leave the body unread."""
         if (outbound := self._read_outbound()) != self._outbound:

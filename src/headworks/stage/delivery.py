@@ -23,6 +23,7 @@ from typing import cast
 
 from headworks.errors import Conflict, Error, Refused, Unavailable
 from headworks.foundation.durations import backoff_s
+from headworks.foundation.sizes import pluralize
 from headworks.model.alarms.rules import Alarms
 from headworks.model.stage.positions import Position
 from headworks.model.stage.record_counts import RecordCounts
@@ -472,7 +473,15 @@ class Delivery:
         if took_s < SLOW_S / 4 and 2 * count >= self._records_max - 1:
             self._records_max *= 2
         self._busy_since = time.monotonic()
-        self._count(counts)
+        self._count(self._with_expired(counts))
+
+    def _with_expired(self, counts: RecordCounts) -> RecordCounts:
+        """Move the records that the last write has dropped for their age from `delivered` to `expired`."""
+        expired = min(counts.delivered, getattr(self._target, "expired", 0))
+        if not expired:
+            return counts
+        log.warning("%s: %s older than `max_age` not sent", self.name, pluralize(expired, "record"))
+        return counts + RecordCounts(delivered=-expired, expired=expired)
 
     def _before_writing(self, records: Sequence[Record]) -> None:
         if records and self._releases is not None:

@@ -2,6 +2,7 @@
 
 import json
 import signal
+import socket
 import ssl
 import threading
 import time
@@ -10,13 +11,17 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from headworks.connectors.http.runtime.pages import BODY_BYTES_MAX
 from headworks.errors import Error, Unavailable
+from headworks.model.stage.record_counts import RecordCounts
 from headworks.model.stage.specs import StageSpec
+from headworks.stage import group_target
 from headworks.streams.client.connect import connect
+from headworks.streams.log.record_batch import Record
 from support.broker_server import running
 from support.kafka_cluster import make_certificates
 from support.ports import own_folder
@@ -179,3 +184,46 @@ def test_consecutive_rejections_count_as_an_outage(
         assert catch_up(delivery).progress.delivered == 20
     assert values(broker, f"{topic}.dlq") == [{"n": n} for n in range(10)]
     assert "The SSL certificate error" in str(consume(broker, f"{topic}.dlq")[0][1].headers)
+
+
+@pytest.mark.parametrize("options", ["", "&batch=10"])
+def test_a_record_beyond_max_age_is_counted_instead_of_sent(
+    broker: str, topic: str, monkeypatch: pytest.MonkeyPatch, options: str
+) -> None:
+    now_ms = int(time.time() * 1000)
+    with connect(broker) as client:
+        ages_s = (7200, 1800, -7200, -1800, 0)
+        client.producer().append(topic, [Record(None, b'{"age":%d}' % age, (), now_ms - 1000 * age) for age in ages_s])
+    with http_server() as server, stages_by_hand(broker, monkeypatch) as create:
+        delivery = create(StageSpec(topic, (f"{server.url}#max_age=1h{options}",), "select age from records"))
+        catch_up(delivery)
+    sent = [post.body for post in server.posts] if not options else [item["value"] for item in server.posts[0].body]
+    assert sent == [{"age": 1800}, {"age": -1800}, {"age": 0}]
+    assert delivery.counts == RecordCounts(received=5, delivered=3, expired=2)
+
+
+@pytest.mark.parametrize("delay", ["outage", "connecting"])
+def test_max_age_is_checked_at_each_attempt(
+    broker: str, topic: str, monkeypatch: pytest.MonkeyPatch, delay: str
+) -> None:
+    produce(broker, topic, [{"state": "ON"}])
+    clock = [time.time()]
+    monkeypatch.setattr(group_target, "time", SimpleNamespace(time=lambda: clock[-1]))
+    if delay == "connecting":
+        real_connect = socket.socket.connect
+
+        def slow_connect(connection: socket.socket, address: tuple[str, int]) -> None:
+            if server.url.endswith(f":{address[1]}"):
+                clock.append(time.time() + 7200)
+            real_connect(connection, address)
+
+        monkeypatch.setattr(socket.socket, "connect", slow_connect)
+    with http_server() as server, stages_by_hand(broker, monkeypatch) as create:
+        delivery = create(StageSpec(topic, (f"{server.url}#max_age=1h",)))
+        server.refusals.append(503)
+        with pytest.raises(Unavailable):
+            catch_up(delivery)
+        delivery._close()
+        clock.append(time.time() + 7200)
+        assert catch_up(delivery).counts == RecordCounts(received=1, expired=1)
+    assert [post.body for post in server.posts if post.body] == [{"state": "ON"}] * (delay == "outage")

@@ -11,12 +11,15 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from paho.mqtt import subscribe
+from paho.mqtt.client import MQTTv5
 
 from headworks.connectors.mqtt.runtime import stalls
 from headworks.connectors.mqtt.runtime.connection import PAYLOAD_BYTES_MAX, MqttConnection
 from headworks.errors import Unavailable
 from headworks.model.stage.home import StageHome
 from headworks.model.stage.positions import Position
+from headworks.model.stage.record_counts import RecordCounts
 from headworks.model.stage.specs import StageSpec
 from headworks.records.event_order import queued_ms
 from headworks.stage import live_source
@@ -498,6 +501,25 @@ def test_a_forbidden_topic_is_an_outage_that_repeats_no_other_message(tmp_path: 
         deliver(delivery, 3)
         wait_for(lambda: ("b", b"2") in received)
         assert [message for message in received if message[0] != "probe"] == [("a", b"1"), ("a", b""), ("b", b"2")]
+
+
+@pytest.mark.parametrize("version", ["5", "3.1.1"])
+def test_an_old_command_is_not_published_and_the_broker_learns_the_expiry(
+    broker: Running, hub: Mosquitto, topic: str, monkeypatch: pytest.MonkeyPatch, version: str
+) -> None:
+    now_ms = int(time.time() * 1000)
+    with connect(broker.address) as client:
+        client.create_topic(topic, 1, {})
+        ages_s = {b"a": 7200, b"b": 1800, b"c": 3700}
+        client.producer().append(topic, [Record(key, b"ON", (), now_ms - 1000 * age) for key, age in ages_s.items()])
+    with hub.subscribed("#") as received, stages_by_hand(broker.address, monkeypatch) as create:
+        delivery = create(StageSpec(topic, (f"{hub.url}/{{key}}?max_age=1h&retain=true&version={version}",)))
+        delivery._open()
+        assert deliver(delivery, 3).counts == RecordCounts(received=3, delivered=1, expired=2)
+        wait_for(lambda: received == [("b", b"ON")])
+    message = subscribe.simple("b", port=hub.port, hostname="127.0.0.1", protocol=MQTTv5, clean_session=None)
+    expiry_s = getattr(message.properties, "MessageExpiryInterval", None)
+    assert 1000 < expiry_s <= 1800 if version == "5" else expiry_s is None
 
 
 def deliver_once(delivery: Delivery) -> None:

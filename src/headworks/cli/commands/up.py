@@ -84,6 +84,7 @@ lazy from headworks.operations.older_platform import check_supported
 lazy from headworks.operations.self_update.upgrade import home_format
 lazy from headworks.operations.self_update.upgrade_notes import own_notes
 lazy from headworks.system.processes.actual_topics import LOOKUP_ERRORS, topics_in_files
+lazy from headworks.system.requests.old_records import check_old_records
 
 STOPPED_MAX = 5  # stopped units listed by name
 CLUSTER_TIMEOUT_S = 3.0  # how long `hw up -d` waits to learn whether a Kafka cluster is reachable
@@ -245,6 +246,7 @@ def review_while_stopped(cli: CliContext, spec: PlatformSpec, consent: Consent) 
     with suppress(*LOOKUP_ERRORS):  # the platform reports unreadable files
         if topic_location.read(cli.home).engine(spec.engines.get("streams") or "embedded").startswith("embedded"):
             settings = with_adoption_risks(settings, topics_in_files(cli.home, set(spec.topics)), spec.topics)
+    check_old_records(cli.home, spec, old.units, spec.units)
     deletions = measure_deletions(cli.home, old, spec, settings) if any(map(stores_at_risk, settings)) else []
     if deletions:
         consent.require(unconfirmed(deletions))

@@ -96,6 +96,7 @@ def _record_counts(response: Why) -> Iterator[str]:
             "filtered": counts["filtered"],
             "unmatched in a lookup": counts["unmatched"],
             "late": counts["late"],
+            "expired": counts.get("expired", 0),
             "dead-lettered": counts["dead"],
             "in open windows": counts["pending"],
         }

@@ -93,6 +93,7 @@ def build_stage(declared: Declared) -> StageSpec | None:
         sql="" if settings.bypass else sql,
         program=declared.words(settings.command, "command") if settings.command and not settings.bypass else (),
         start=settings.start,
+        is_start_explicit="start" in settings.model_fields_set and settings.start == "oldest",
         window_s=_window(declared, settings, sql),
         late_s=settings.late,
         upstream_timeout_s=settings.upstream_timeout,

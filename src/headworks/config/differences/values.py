@@ -38,7 +38,7 @@ _KEYS: dict[str, dict[str, str]] = {
     },
     "StageSpec": {
         "source": "from", "targets": "to", "program": "command", "devices": "hosts", "lookups": "lookup", "rule": "",
-        "dated_rows": "dates",
+        "dated_rows": "dates", "is_start_explicit": "start.explicit",
     },
     "ReportSpec": {
         "patterns": "keys", "listed": "keys", "dated_rows": "keys", "day_starts_minute": "day_starts",

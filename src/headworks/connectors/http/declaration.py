@@ -19,7 +19,7 @@ from headworks.connector_api.declaration import (
     interval,
     split_path,
 )
-from headworks.connector_api.servers import TLS_OPTIONS, server_problem
+from headworks.connector_api.servers import MAX_AGE, TLS_OPTIONS, server_problem
 from headworks.foundation.durations import duration
 from headworks.model.stage.specs import Address
 
@@ -295,6 +295,7 @@ _INFLUX_OPTIONS: dict[str, OptionCheck] = {
     ),
 }
 _TARGET_OPTIONS: dict[str, OptionCheck] = {
+    "max_age": MAX_AGE,
     "batch": Option(_count("batch", BATCH_MAX), f"Send arrays of up to this many records (at most {BATCH_MAX:,})"),
     "method": Option(
         _matching("POST|PUT|PATCH", "`method` must be POST, PUT or PATCH"), "Or `PUT` or `PATCH`", "`POST`"

@@ -18,7 +18,7 @@ from headworks.connector_api.declaration import (
     split_path,
 )
 from headworks.connector_api.polling.connector import duration_up_to
-from headworks.connector_api.servers import TLS_OPTIONS, server_problem
+from headworks.connector_api.servers import MAX_AGE, TLS_OPTIONS, server_problem
 from headworks.foundation.durations import duration
 from headworks.model.stage.specs import Address
 
@@ -196,6 +196,7 @@ TARGETS = tuple(
             **{name: option for name, option in _OPTIONS.items() if name != "client_id"},
             "retain": Option(choice("retain", "true", "false"), "For a target, publish retained messages", "`false`"),
             "payload": Option(any_text, "For a target, publish only this field; strings without quotes", "the value"),
+            "max_age": MAX_AGE,
         },
         _validate_target,
         guarantee="at least once to the MQTT broker with QoS 1, in order within a partition",

@@ -6,7 +6,7 @@ import { report } from "./notices.js";
 import { badge, command, count, h, nothing, panel, short, span, time } from "./parts.js";
 
 const RECORDS = 5;
-const OUTCOMES = { received: "Received", delivered: "Delivered", filtered: "Filtered", unmatched: "Unmatched", late: "Late", pending: "In windows", dead: "Dead letters" };
+const OUTCOMES = { received: "Received", delivered: "Delivered", filtered: "Filtered", unmatched: "Unmatched", late: "Late", expired: "Expired", pending: "In windows", dead: "Dead letters" };
 const USUAL = new Set(["received", "delivered", "filtered", "dead"]); // shown even if zero
 
 const isTopic = (address) => /^[\w.-]+$/.test(address);

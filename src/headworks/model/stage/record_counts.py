@@ -7,7 +7,7 @@ import msgspec
 from msgspec.structs import astuple
 
 Outcome = Literal["filtered", "unmatched", "late", "delivered_unmatched"]  # those that a transform reports
-FINAL_OUTCOMES = ("delivered", "filtered", "unmatched", "late", "dead")
+FINAL_OUTCOMES = ("delivered", "filtered", "unmatched", "late", "expired", "dead")
 
 
 class RecordCounts(msgspec.Struct, frozen=True):
@@ -21,6 +21,7 @@ class RecordCounts(msgspec.Struct, frozen=True):
     dead: int = 0  # dead-lettered for another reason than being late
     pending: int = 0  # in open windows
     delivered_unmatched: int = 0  # those of `delivered` for which a left join found no row
+    expired: int = 0  # not sent, because they were older than the target's `max_age`
 
     def __add__(self, other: RecordCounts) -> RecordCounts:
         return RecordCounts(*map(add, astuple(self), astuple(other)))

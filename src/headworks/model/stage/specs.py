@@ -112,6 +112,8 @@ class StageSpec(msgspec.Struct, frozen=True):
     node_lists: NodeLists | None = None
     # for reports: the past and current labels of the devices whose rows have dates; see `connector_api/lists/dates.py`
     dated_rows: Annotated[str, IN_PLACE] = ""
+    # the file has `start: oldest`; see `system/requests/old_records.py`
+    is_start_explicit: Annotated[bool, IN_PLACE] = False
 
     @property
     def addresses(self) -> tuple[str, ...]:

@@ -5,6 +5,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from urllib.parse import quote
 
 import pytest
 
@@ -36,7 +37,8 @@ def post(
 
 
 def notes(platform: Platform) -> list[str]:
-    return [note["text"] for note in platform.get("/v1/notes?since=0")["notes"]]
+    devices = quote(json.dumps(NOTE["devices"]))
+    return [note["text"] for note in platform.get(f"/v1/annotations?since=0&devices={devices}")["notes"]]
 
 
 def test_concurrent_and_later_repetitions_get_the_first_response(platform: Platform) -> None:

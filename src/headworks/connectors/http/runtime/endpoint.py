@@ -8,7 +8,7 @@ Read next: `foundation/http_session.py`.
 import base64
 import re
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import closing
 from http.client import responses
 from math import inf
@@ -71,7 +71,7 @@ class HttpEndpoint:
             resource = self.resolve(resource, response.headers["Location"])
         raise Unavailable(f"{self._session.server} redirected more than {REDIRECTS_MAX} times")
 
-    def send(self, body: bytes, headers: Mapping[str, str]) -> Response:
+    def send(self, body: Iterable[bytes] | bytes, headers: Mapping[str, str]) -> Response:
         """Raises Refused if the server rejects the content, and Unavailable for other failures."""
         response = self._request(self._options.get("method", "POST"), self.resource, headers, body, REPLY_BYTES_MAX)
         match outcome_of(response.status, self._options):
@@ -99,7 +99,12 @@ class HttpEndpoint:
         self._session.close()
 
     def _request(
-        self, method: str, resource: str, headers: Mapping[str, str], body: bytes | None, size_bytes_max: int
+        self,
+        method: str,
+        resource: str,
+        headers: Mapping[str, str],
+        body: Iterable[bytes] | bytes | None,
+        size_bytes_max: int,
     ) -> Response:
         uses_oauth, is_token_cached = "token_url" in self._options, time.monotonic() < self._token_expires_at
         if uses_oauth and not is_token_cached:

@@ -1,6 +1,6 @@
 """A URL as a target. The position is the stage's consumer group in the source, committed after each 2xx response."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
 from itertools import batched
 
 import msgspec
@@ -9,6 +9,7 @@ from headworks.connectors.http.declaration import INFLUX_BATCH, REJECTIONS, is_i
 from headworks.connectors.http.runtime.endpoint import HttpEndpoint
 from headworks.connectors.http.runtime.influx import InfluxBodies, blames_points, with_default_precision
 from headworks.errors import Refused, Unavailable
+from headworks.foundation.http_session import Response
 from headworks.records.record_fields import RecordFields
 from headworks.stage.group_target import GroupTarget
 from headworks.stage.route import Route
@@ -16,6 +17,19 @@ from headworks.streams.log.record_batch import Record
 
 JSON = "application/json"
 TEXT = "text/plain; charset=utf-8"
+
+
+class _ExpiringBody:
+    """Checks the age of its records when it is written, because connecting or getting a token can take long."""
+
+    def __init__(self, content: bytes, is_current: Callable[[], bool]) -> None:
+        self._content = content
+        self._is_current = is_current
+
+    def __iter__(self) -> Iterator[bytes]:
+        if not self._is_current():
+            raise Unavailable("a record expired while the request was being prepared")
+        yield self._content
 
 
 class HttpTarget(GroupTarget):
@@ -39,7 +53,8 @@ class HttpTarget(GroupTarget):
 
     def send(self, partition: int, records: Mapping[str, Record]) -> None:
         for entries in batched(records.items(), self.records_max):
-            self._post(partition, dict(entries))
+            if current := {id: record for id, record in entries if self.lifetime_s(id, record)}:
+                self._post(partition, current)
 
     def _post(self, partition: int, records: Mapping[str, Record]) -> None:
         if self._route.stopping.is_set():
@@ -47,7 +62,7 @@ class HttpTarget(GroupTarget):
         body, headers = self._request(partition, records)
         try:
             if body is not None:
-                response = self._endpoint.send(body, headers)
+                response = self._send(records, body, headers)
                 self._rejected.clear()
                 if self._influx:
                     self._influx.note_success(response)
@@ -58,6 +73,12 @@ class HttpTarget(GroupTarget):
         finally:
             self.throttled_until = self._endpoint.retry_at
         self._accepted.update(records)
+
+    def _send(self, records: Mapping[str, Record], body: bytes, headers: dict[str, str]) -> Response:
+        if "max_age" not in self._route.target.options:
+            return self._endpoint.send(body, headers)
+        expiring = _ExpiringBody(body, lambda: all(self.lifetime_s(id, record) for id, record in records.items()))
+        return self._endpoint.send(expiring, headers | {"Content-Length": str(len(body))})
 
     def _request(self, partition: int, records: Mapping[str, Record]) -> tuple[bytes | None, dict[str, str]]:
         """The body and the headers. The body is None if there is nothing to send. Raises Refused."""

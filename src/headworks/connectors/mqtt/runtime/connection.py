@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from itertools import compress, repeat
-from math import inf
+from math import ceil, inf
 from operator import ge
 from typing import Any
 from urllib.parse import unquote, urlsplit
@@ -205,19 +205,37 @@ class MqttConnection:
         self._response()
 
     def publish(
-        self, messages: Iterable[tuple[str, str, bytes]], qos: int, *, retain: bool
+        self,
+        messages: Iterable[tuple[str, str, bytes]],
+        qos: int,
+        *,
+        retain: bool,
+        lifetime_s: Callable[[str], float] = lambda _: inf,
     ) -> Iterator[tuple[str, Any]]:
-        """Send messages, each an id, a topic and a payload, and yield the ids with the broker's reason codes."""
+        """Send messages, each an id, a topic and a payload, and yield the ids with the broker's reason codes.
+
+        A message whose `lifetime_s` is 0 at its turn is omitted. An MQTT 5 broker expires the others in its queues.
+        """
         self._hint = "check the broker's log, and its limits on QoS, retained messages and message size"
         inflight, window = dict[int, str](), min(INFLIGHT_MAX, getattr(self.limits, "ReceiveMaximum", INFLIGHT_MAX))
         unsent = deque(messages)
         while unsent or inflight:
             while unsent and len(inflight) < window:
                 message_id, topic, payload = unsent.popleft()
-                with self._lock:
-                    inflight[self._client.publish(topic, payload, qos, retain).mid] = message_id
-            packet_id, reason, _ = self._response()
-            yield inflight.pop(packet_id), reason
+                if left_s := lifetime_s(message_id):
+                    with self._lock:
+                        sent = self._client.publish(topic, payload, qos, retain, self._expiry(left_s))
+                        inflight[sent.mid] = message_id
+            if inflight:
+                packet_id, reason, _ = self._response()
+                yield inflight.pop(packet_id), reason
+
+    def _expiry(self, lifetime_s: float) -> Properties | None:
+        if not self.is_v5 or lifetime_s == inf:
+            return None
+        properties = Properties(PacketTypes.PUBLISH)
+        properties.MessageExpiryInterval = ceil(lifetime_s)
+        return properties
 
     def receive(self, wait_s: float) -> Sequence[Record]:
         """Wait for one message, and add those that have already arrived."""

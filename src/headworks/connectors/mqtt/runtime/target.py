@@ -16,7 +16,7 @@ from headworks.streams.log.record_batch import Record
 
 IDLE_S = 10.0  # then it disconnects, because an idle stage would not notice a lost connection
 TOPIC_BYTES_MAX, TOPIC_LEVELS_MAX = 65535, 200  # Mosquitto disconnects at more levels
-HEADER_BYTES_MAX = 10  # of a PUBLISH packet, besides topic and payload
+HEADER_BYTES_MAX = 15  # of a PUBLISH packet, besides topic and payload
 BAD_CONTENT = (0x90, 0x99)  # reason codes: invalid topic name, invalid payload format
 _FIELDS = msgspec.json.Decoder(dict[str, msgspec.Raw])
 
@@ -43,7 +43,11 @@ class MqttTarget(GroupTarget):
         except Refused as error:
             raise RolledBack(error.message, self._find_rejected) from error
         failures = []
-        for record_id, reason in connection.publish(messages, 0 if self.warning else self._qos, retain=self._retain):
+        qos = 0 if self.warning else self._qos
+        responses = connection.publish(
+            messages, qos, retain=self._retain, lifetime_s=lambda id: self.lifetime_s(id, records[id])
+        )
+        for record_id, reason in responses:
             if reason.is_failure:
                 failures.append((self._message(records[record_id])[0], reason))
             else:

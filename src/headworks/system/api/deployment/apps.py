@@ -56,7 +56,7 @@ from headworks.system.api.deployment.app_shapes import (
     WaveShape,
 )
 from headworks.system.api.deployment.config import BODY_BYTES_MAX
-from headworks.system.api.deployment.deletions import confirmed, release_deletions
+from headworks.system.api.deployment.deletions import check_release_targets, confirmed, release_deletions
 from headworks.system.api.deployment.file_rollback import roll_back_files
 from headworks.system.api.deployment.release_plan import check_topic_ownership, plan_waves, release_settings
 from headworks.system.api.endpoints import Http, endpoint
@@ -391,6 +391,8 @@ async def _begin(
     planned = [WaveShape(*wave) for wave in plan_waves(before, after, redactor, runs_tasks=mode != "back")]
     old_name = name_of(state, app, numbers[-1]) if numbers[-1] else ""
     old = release_of(state, app, numbers[-1])
+    if mode != "back":
+        await check_release_targets(context, old, release)
     settings = await release_settings(context, old, release)
     deletions = await release_deletions(context, old, release, settings, is_local=True)
     settings = confirmed(settings, deletions, is_allowed=body.plan or body.allow_deletion)

@@ -34,7 +34,7 @@ from headworks.system.api.deployment.app_shapes import (
     UpgradeShape,
     WaveShape,
 )
-from headworks.system.api.deployment.deletions import confirmed, release_deletions
+from headworks.system.api.deployment.deletions import check_release_targets, confirmed, release_deletions
 from headworks.system.api.deployment.release_plan import plan_waves, release_settings
 from headworks.system.api.events.recording import attach_plan
 from headworks.system.processes.actual_topics import actual_topics
@@ -97,6 +97,8 @@ async def deploy(
     await asyncio.to_thread(validate_release.check_transition, state, current, checked, now, limit, placed=False)
     old_name = _name(several, release.app)
     running = several.registry.apps.get(release.app, ClusterApp()).current or current
+    if (old := release_of(context.controller.state, release.app, running)) or not running:
+        await check_release_targets(context, old, release)
     settings = await _settings(context, release.app, running, release, is_allowed=allow_deletion)
     await _commit_first_offsets(context, release.app, running, release)
     number, desired = await several.deploy(checked, by)

@@ -4,6 +4,7 @@ The client sends the digest that it last saw, so that concurrent changes cannot 
 """
 
 import asyncio
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -25,6 +26,7 @@ from headworks.system.api.request_body import caller_of, is_set, specs_of
 from headworks.system.api.supervision.requests import committed
 from headworks.system.requests import validate
 from headworks.system.requests.new_config import NewConfig
+from headworks.system.requests.old_records import check_old_records
 from headworks.system.requests.request_chain import apply_request, request_chain
 
 BODY_BYTES_MAX = 4 * CONFIG_BYTES_MAX  # allows for JSON escaping
@@ -81,6 +83,7 @@ async def check(context: ApiContext, http: Http) -> ConfigCheck:
     try:
         await asyncio.to_thread(validate.check_config, state, spec, context.clock.now(), limits.value_bytes_max)
         await asyncio.to_thread(validate.check_format, ConfigApplied(spec), limits)
+        await _check_old_records(context, spec)
     except (Refused, Conflict) as error:
         return ConfigCheck(error.to_dict())
     old = from_files(state)
@@ -111,6 +114,7 @@ async def apply(context: ApiContext, http: Http) -> Config:
         await asyncio.to_thread(validate.check_config, before, spec, context.clock.now(), limit)
         if old == spec:
             return Config(spec.digest, None)
+        await _check_old_records(context, spec)
         settings = await record_plan(context, old, spec)
         deletions = await file_deletions(context, old, spec, settings)
         confirmed(settings, deletions, is_allowed=is_set(http, "allow_deletion"))
@@ -122,3 +126,8 @@ async def apply(context: ApiContext, http: Http) -> Config:
         assert state.spec is not None
         note = await context.boot_connection.stops.applied(before.spec, state.spec)
     return Config(spec.digest, None, request.id, note)
+
+
+async def _check_old_records(context: ApiContext, spec: PlatformSpec) -> None:
+    current = context.controller.state.spec
+    await asyncio.to_thread(check_old_records, Path(context.home), spec, current.units if current else {}, spec.units)

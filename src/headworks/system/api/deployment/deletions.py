@@ -8,6 +8,7 @@ import asyncio
 import subprocess
 import sys
 from collections.abc import Sequence
+from pathlib import Path
 
 import msgspec
 
@@ -18,6 +19,7 @@ from headworks.model.releases.releases import Release
 from headworks.model.specs import PlatformSpec
 from headworks.system.api.context import ApiContext
 from headworks.system.api.events.recording import attach_plan
+from headworks.system.requests.old_records import check_old_records
 
 PROGRAM = "headworks.operations.deletions"
 MEASURE_S_MAX = 45.0
@@ -39,6 +41,13 @@ async def release_deletions(
     units = platform.units | new.spec.units | new.elsewhere
     after = msgspec.structs.replace(platform, units=units, topics=new.spec.topics)
     return await asyncio.to_thread(_measure, context.home, before, after, settings, is_local)
+
+
+async def check_release_targets(context: ApiContext, old: Release | None, new: Release) -> None:
+    """`check_old_records` for a deployment. A rollback is exempt, because its files cannot be edited."""
+    platform = context.controller.state.spec or PlatformSpec("", {})
+    before = old.spec.units | old.elsewhere if old else {}
+    await asyncio.to_thread(check_old_records, Path(context.home), platform, before, new.spec.units | new.elsewhere)
 
 
 def confirmed(

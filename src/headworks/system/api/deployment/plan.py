@@ -18,7 +18,7 @@ from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.system.api.access.caller import grant_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.deployment.config import BODY_BYTES_MAX
-from headworks.system.api.deployment.deletions import release_deletions
+from headworks.system.api.deployment.deletions import check_release_targets, release_deletions
 from headworks.system.api.deployment.release_plan import check_topic_ownership, release_settings
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import specs_of
@@ -58,14 +58,14 @@ async def plan_app(context: ApiContext, http: Http) -> AppPlan:
     }
     new = Release(app, "(planned)", "", replace(spec, units=units))
     settings = await release_settings(context, old, new)
-    obstacle = await _obstacle(context, new) if units or spec.topics else None
+    obstacle = await _obstacle(context, old, new) if units or spec.topics else None
     is_local = cluster is None or not (cluster.has(app) or any(unit.node for unit in units.values()))
     deletions = await release_deletions(context, old, new, settings, is_local=is_local)
     settings = with_amounts(settings, deletions)
     return AppPlan(app, old.name if old else "", settings, obstacle=obstacle, deletions=deletions)
 
 
-async def _obstacle(context: ApiContext, release: Release) -> dict[str, Any] | None:
+async def _obstacle(context: ApiContext, old: Release | None, release: Release) -> dict[str, Any] | None:
     """Run the checks of a deployment that do not need its build."""
     state, app, now = context.controller.state, release.app, context.clock.now()
     release = replace(release, number=max((other.number for other in releases_of(state, app)), default=0) + 1)
@@ -74,6 +74,7 @@ async def _obstacle(context: ApiContext, release: Release) -> dict[str, Any] | N
     try:
         is_local = cluster is None or not cluster.concerns(release)
         await asyncio.to_thread(check_transition, state, current, release, now, limit, placed=is_local)
+        await check_release_targets(context, old, release)
         check_not_on_trial(context.store.limits)
         if cluster is not None:  # last, because `--allow-move` overrides it
             cluster.check_storage(app, release)
