@@ -63,6 +63,11 @@ class Plant(Platform):
             self.ask(verb, f"main/{name}")
         return f"unit/main%2F{name}"
 
+    def failed_run(self) -> str:
+        request = self.post("/v1/requests", {"verb": "run", "targets": ["main/import"], "args": {"arguments": ["x"]}})
+        self.get(f"/v1/requests/{request['id']}?wait=100")
+        return self.unit("import")
+
     def queued_run(self) -> str:
         for _ in range(2):
             self.post("/v1/requests", {"verb": "run", "targets": ["main/slow"]})
@@ -169,7 +174,7 @@ ACTIONS = {
     "hold": Action("Hold$", "hold", lambda plant: plant.unit("web", "unhold")),
     "unhold": Action("Unhold$", "unhold", lambda plant: plant.unit("web", "hold")),
     "run": Action("Run$", "run", lambda plant: plant.unit("yearly")),
-    "run again": Action("Run again", "run", lambda plant: plant.unit("import", "run")),
+    "run again": Action("Run again", "run", Plant.failed_run),
     "pause": Action("Pause$", "pause", lambda plant: plant.unit("yearly", "resume")),
     "resume": Action("Resume$", "resume", lambda plant: plant.unit("yearly", "pause")),
     "cancel": Action("Cancel", "cancel", Plant.queued_run),

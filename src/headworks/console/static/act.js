@@ -48,6 +48,8 @@ const LOGIN_ENDED = "Your login has ended.";
  */
 
 let pressed = ""; // the command of the button that opens the next dialog
+/** @type {Confirmation | null} */
+let current = null;
 /** The last action that an ended login has interrupted, for the login dialog. */
 export const interrupted = { text: "" };
 
@@ -296,6 +298,6 @@ class Confirmation {
  * @param {Action} action
  */
 export function act(action) {
-  new Confirmation(action);
+  if (!current?.dialog.isOpen) current = new Confirmation(action);
   pressed = "";
 }
