@@ -2,7 +2,7 @@
 
 import io
 from collections.abc import Callable, Iterator, Mapping
-from functools import cache
+from functools import cache, partial
 from typing import Any
 
 import msgspec
@@ -10,6 +10,7 @@ import msgspec
 from headworks.historian.reports.running import ComputedReport, Steps
 from headworks.historian.reports.workbook import workbook_bytes
 from headworks.historian.spreadsheets import plain_number, write_csv
+from headworks.history.reports.periods import Calendar
 from headworks.history.reports.table import Column, ColumnType, Table
 
 
@@ -31,26 +32,31 @@ def _csv_bytes(report: ComputedReport) -> Steps[bytes]:
     return output.getvalue()
 
 
+def json_rows(table: Table, calendar: Calendar) -> list[dict[str, Any]]:
+    """Times are in ISO 8601, with the offset of the platform's zone."""
+    names = [column.name for column in table.columns]
+    rows = _converted(table, {"time": cache(partial(_iso_time, calendar))})
+    return [dict(zip(names, row, strict=True)) for row in rows]
+
+
+def _iso_time(calendar: Calendar, time_ms: int) -> str:
+    return calendar.local(time_ms).isoformat(timespec="seconds")
+
+
 def json_document(report: ComputedReport) -> dict[str, Any]:
-    """`hw.report/1`. Times are in ISO 8601, with the offset of the platform's zone."""
-    spec, calendar, span, (cells, totals, warnings, _) = report
-    clock = cache(lambda time_ms: calendar.local(time_ms).isoformat(timespec="seconds"))
-
-    def objects(table: Table) -> list[dict[str, Any]]:
-        names = [column.name for column in table.columns]
-        return [dict(zip(names, row, strict=True)) for row in _converted(table, {"time": clock})]
-
+    """`hw.report/1`."""
+    spec, calendar, span, (cells, totals, warnings, *_) = report
     return {
         "schema": "hw.report/1",
         "name": spec.name,
         "title": spec.title,
         "zone": str(calendar.zone),
-        "from": clock(span.start),
-        "until": clock(span.stop),
+        "from": _iso_time(calendar, span.start),
+        "until": _iso_time(calendar, span.stop),
         "per": spec.per,
         "columns": list(map(_column_object, cells.columns)),
-        "rows": objects(cells),
-        "totals": objects(totals) if totals else [],
+        "rows": json_rows(cells, calendar),
+        "totals": json_rows(totals, calendar) if totals else [],
         "warnings": warnings,
     }
 

@@ -7,7 +7,7 @@ import msgspec
 from headworks.errors import Refused
 from headworks.foundation.redact import Redactor
 from headworks.historian.reports.display import decimals_of, range_text
-from headworks.historian.reports.documents import file_content, json_document
+from headworks.historian.reports.documents import file_content, json_document, json_rows
 from headworks.historian.reports.running import ComputedReport, Steps
 from headworks.history.reports.computing import Result
 from headworks.history.reports.table import Table
@@ -39,12 +39,14 @@ def _too_large(report: ComputedReport, limit: str) -> Refused:
 
 def _view(report: ComputedReport, redactor: Redactor) -> bytes:
     """The JSON document with only the latest rows, and with hints for their display."""
-    spec, calendar, span, (cells, totals, warnings, _) = report
+    spec, calendar, span, (cells, totals, warnings, _, grand_total) = report
     shown_totals = totals and totals._replace(rows=totals.rows[:VIEW_ROWS_MAX])
-    shown = report._replace(result=Result(_latest(cells), shown_totals, warnings))
+    shown = report._replace(result=Result(_latest(cells), shown_totals, warnings, grand_total=grand_total))
     shown = _redacted(shown, redactor)
     document = json_document(shown)
-    for name, table in (("rows", shown.result.cells), ("totals", shown.result.totals)):
+    grand_total = shown.result.grand_total
+    document["grand_total"] = json_rows(grand_total, calendar) if grand_total else []
+    for name, table in (("rows", shown.result.cells), ("totals", shown.result.totals), ("grand_total", grand_total)):
         for row in document[name] if table else ():
             if table and (guessed := table.guesses.get(row.get("notes", ""))):
                 row[GUESSED] = guessed
@@ -83,7 +85,7 @@ def _redacted(report: ComputedReport, redactor: Redactor) -> ComputedReport:
         guesses = {clean(notes): list(map(clean, names)) for notes, names in original.guesses.items()}
         return Table(columns, rows, guesses)
 
-    cells, totals, warnings, overviews = report.result
+    cells, totals, warnings, overviews, grand_total = report.result
     overviews = [
         item._replace(total=table(item.total), groups=table(item.groups), periods=table(item.periods))
         for item in overviews
@@ -93,5 +95,7 @@ def _redacted(report: ComputedReport, redactor: Redactor) -> ComputedReport:
         for measure in report.spec.measures
     )
     spec = msgspec.structs.replace(report.spec, title=clean(report.spec.title), measures=measures)
-    result = Result(table(cells), totals and table(totals), [*map(clean, warnings)], overviews)
+    result = Result(
+        table(cells), totals and table(totals), [*map(clean, warnings)], overviews, grand_total and table(grand_total)
+    )
     return report._replace(spec=spec, result=result)

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from headworks.errors import Refused
 from headworks.history.database import RowDatabase
 from headworks.history.reports.comparisons import Comparison, Counterpart
-from headworks.history.reports.figures import ROWS, TOTALS, Declared, Earlier, EarlierSpan, Evaluation
+from headworks.history.reports.figures import GRAND_TOTAL, ROWS, TOTALS, Declared, Earlier, EarlierSpan, Evaluation
 from headworks.history.reports.overviews import Overview, chart_period, overview_of
 from headworks.history.reports.periods import Calendar
 from headworks.history.reports.statements import repetitions, transformed
@@ -31,6 +31,7 @@ class Result(NamedTuple):
     totals: Table | None
     warnings: list[str]
     overviews: Sequence[Overview] = ()
+    grand_total: Table | None = None  # one row for all groups together
 
 
 def compute(
@@ -59,7 +60,8 @@ def compute(
         with closing(RowDatabase(scratch, str(calendar.zone))) as database:
             rows = transformed(cells, report, database)
         return Result(rows, None, [*warnings, *repetitions(report, cells, rows)])
-    result = Result(cells, table_of(report, evaluation, TOTALS), warnings)
+    grand_total = table_of(report, evaluation, GRAND_TOTAL._replace(is_summary=True))
+    result = Result(cells, table_of(report, evaluation, TOTALS), warnings, grand_total=grand_total)
     if not with_overviews:
         return result
     per = chart_period(report.per, calendar, starts)

@@ -179,6 +179,17 @@ function tableNote(shown, total) {
 }
 
 /**
+ * The row for all groups together, if there are several and some measure has such a total.
+ * @param {Report} report
+ * @param {Report["columns"]} columns
+ */
+function grandTotal({ grand_total: [total], total_count }, columns) {
+  const hasValue = total && columns.some(({ name, type }) => type === "number" && (total[name] ?? null) !== null);
+  if (total_count < 2 || !hasValue) return [];
+  return [{ ...Object.fromEntries(columns.map(({ name }) => [name, null])), ...total, [columns[0].name]: "All" }];
+}
+
+/**
  * @param {View} view
  * @param {Report} report
  */
@@ -194,7 +205,11 @@ function results(view, report) {
     notice,
     barsPanel(view, report),
     totals.length > 0 &&
-      panel("Totals", tableNote(totals.length, report.total_count), reportTable("Totals", totalColumns, totals)),
+      panel(
+        "Totals",
+        tableNote(totals.length, report.total_count),
+        reportTable("Totals", totalColumns, [...grandTotal(report, totalColumns), ...totals]),
+      ),
     panel(
       "Periods",
       tableNote(rows.length, report.row_count),

@@ -141,9 +141,15 @@ export function reportBars(report, name) {
       style: { ...place, ...extent, ...colour(group) },
     });
   };
+  // A tap focuses a period, which shows its title.
   const columns = periods.map((period, index) => {
     const title = [period.time.slice(0, 16).replace("T", " "), ...period.bars.map(describe)].join("\n");
-    return h("div", { class: "period", title }, period.bars.map(draw), label(period, index));
+    return h(
+      "div",
+      { class: index < periods.length / 2 ? "period" : "period late", title, tabindex: "-1" },
+      period.bars.map(draw),
+      label(period, index),
+    );
   });
   const scale = ticks.map((tick) => h("span", {}, tick));
   const plot = h(

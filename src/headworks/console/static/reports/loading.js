@@ -10,7 +10,8 @@ const REVOKE_MS = 60_000;
  *   title?: string }} Column
  * @typedef {Record<string, any>} Row
  * @typedef {{ name: string, title: string, zone: string, range: string, per: string, columns: Column[], rows: Row[],
- *   totals: Row[], row_count: number, total_count: number, additive: string[], warnings: string[] }} Report
+ *   totals: Row[], grand_total: Row[], row_count: number, total_count: number, additive: string[],
+ *   warnings: string[] }} Report
  * @typedef {{ name: string, title: string, per: string, period_s: number }} Summary
  * @typedef {{ name: string, options: Record<string, string> }} Request
  */

@@ -4,6 +4,7 @@ import { known } from "../connection.js";
 import { Dialog } from "../dialog.js";
 import { copyButton, h, many } from "../parts.js";
 import { saveResponse } from "../reports/loading.js";
+import { typed } from "../times.js";
 import { aheadOf } from "../zone.js";
 import { rangeText } from "./calendar.js";
 import { choice, labelled } from "./fields.js";
@@ -29,6 +30,17 @@ const METHODS = {
   max: "Maximum",
   interpolate: "Interpolated",
 };
+
+/**
+ * Such as `oven-3.celsius_and_2_more_2027-01-09_0600`.
+ * @param {{ label: string }[]} signals
+ * @param {import("./calendar.js").Range} range
+ */
+function fileName([{ label }, ...others], [start]) {
+  const more = others.length > 0 ? `_and_${others.length}_more` : "";
+  const name = label.replace(/[^\p{L}\p{N}.-]+/gu, "_").slice(0, 80);
+  return `${name}${more}_${typed(start).replace("T", "_").replace(":", "")}`;
+}
 
 /**
  * @param {(import("./state.js").Signal & { label: string, unit?: string })[]} signals
@@ -81,6 +93,6 @@ export function askToExport(signals, range, isLive) {
     ),
   ];
   const download = new AbortController();
-  const run = () => saveResponse(path(fixed), `signals.${format.value}`, download.signal);
+  const run = () => saveResponse(path(fixed), `${fileName(signals, range)}.${format.value}`, download.signal);
   new Dialog("Export", body, { label: "Download", run }).element.addEventListener("close", () => download.abort());
 }

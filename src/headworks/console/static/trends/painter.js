@@ -19,7 +19,7 @@ const TICK_SPACING_EM = 2.4;
 const DOT_SPACING_PX = 8; // records that are closer get no dots
 const DENSE_RATIO = 10; // of a line's length to its width. Beyond it, a thin line shows more, and is much faster to draw.
 const HATCH_PX = 7;
-const STRIP_PX = 4; // marks whose gap it is, in a lane of several traces
+const STRIP_PX = 4; // marks an uncertain time
 
 /**
  * @typedef {import("./traces.js").Trace} Trace
@@ -251,13 +251,14 @@ export class Painter {
     const isShared = traces.length > 1;
     const affected = traces.filter(({ gaps }) => gaps.some(([, , reason]) => reason !== "none"));
     for (const [index, trace] of affected.entries()) {
-      const top = this.height - STRIP_PX * (1 + (index % 4));
+      const middle = (this.height * (1 + (index % 4))) / 5;
       for (const [start, end, reason] of trace.gaps) {
         const box = reason !== "none" && this.box(start, end);
         if (!box) continue;
         this.hatch(box, reason === "invalid" ? "warn" : "soft", 1 / traces.length);
-        if (isShared) this.filling(colourName(trace), 0.6).fillRect(box.left, top, box.width, STRIP_PX - 1);
-        else this.caption(REASONS[reason] ?? reason, box, this.height / 2, "text");
+        const cause = REASONS[reason] ?? reason;
+        if (isShared) this.caption(`${trace.label}: ${cause}`, box, middle, colourName(trace));
+        else this.caption(cause, box, this.height / 2, "text");
       }
     }
   }
