@@ -175,3 +175,15 @@ def test_stopping_the_https_relay_warns_of_a_lockout(browser: Browser) -> None:
         tab.open("unit/main%2Fconsole-https")
         tab.page.get_by_role("button", name="Stop", exact=True).click()
         expect(tab.page.get_by_role("dialog")).to_contain_text("HTTPS address offline for everyone")
+
+
+@pytest.mark.slow
+def test_an_action_needs_no_pointer_and_returns_the_focus(platform: Platform, tab: Tab) -> None:
+    tab.open("unit/main%2Fhourly")
+    run = tab.page.get_by_role("main").get_by_role("button", name="Run", exact=True)
+    run.focus()
+    tab.page.keyboard.press("Enter")
+    expect(tab.page.get_by_role("dialog").get_by_role("button", name="Run", exact=True)).to_be_focused()
+    tab.page.keyboard.press("Enter")
+    expect(tab.page.get_by_role("log", name="Results of actions")).to_contain_text("hourly finished")
+    expect(run).to_be_focused()

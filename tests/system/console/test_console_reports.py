@@ -207,3 +207,26 @@ def test_a_viewer_explores_a_report_and_watches_its_panels(
         expect(page.get_by_text("Out of date.")).to_have_count(2)
         page.unroute("**/reports/*")
         expect(page.locator(".overdue")).to_have_count(0)
+
+
+@pytest.mark.slow
+def test_a_phone_shows_the_grand_total_a_tapped_bar_and_the_time_of_a_scrolled_row(
+    plant: Plant, browser: Browser
+) -> None:
+    tab = new_tab(browser, f"http://{plant.host}/#/login/{plant.token}", width=340)
+    with tab.page.context:
+        tab.open(f"reports/energy?{ONE_DAY}")
+        rows = plant.get(f"/api/v1/reports/energy.json?{ONE_DAY}").json["rows"]
+        total = tab.page.get_by_role("group", name="Totals").get_by_role("row").nth(1).get_by_role("cell")
+        expect(total.first).to_have_text("All")
+        assert float(total.nth(1).inner_text().replace(",", "")) == sum(row["kwh"] for row in rows)
+        bar = tab.page.locator(".period").first
+        bar.tap()
+        assert "compressor: 240" in bar.evaluate("bar => getComputedStyle(bar, '::after').content")
+        periods = tab.page.get_by_role("group", name="Periods")
+        periods.evaluate("table => { table.scrollIntoView(); table.scrollLeft = 1000; }")
+        assert periods.evaluate("table => table.scrollLeft") > 0
+        expect(periods.get_by_role("cell", name=f"{FIRST:%F}").first).to_be_in_viewport(ratio=0.9)
+        tab.open("reports/energy?custom=1")
+        tab.check_access()
+        assert not tab.errors()

@@ -186,7 +186,8 @@ function tableNote(shown, total) {
 function grandTotal({ grand_total: [total], total_count }, columns) {
   const hasValue = total && columns.some(({ name, type }) => type === "number" && (total[name] ?? null) !== null);
   if (total_count < 2 || !hasValue) return [];
-  return [{ ...Object.fromEntries(columns.map(({ name }) => [name, null])), ...total, [columns[0].name]: "All" }];
+  const { name: group = "" } = columns.find(({ type }) => type === "text") ?? {};
+  return [{ ...Object.fromEntries(columns.map(({ name }) => [name, null])), ...total, [group]: "All" }];
 }
 
 /**

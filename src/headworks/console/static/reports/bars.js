@@ -126,7 +126,7 @@ export function reportBars(report, name) {
 
   /** @param {Bar} bar */
   const describe = ({ row, group }) => {
-    const value = row[name] === null ? "no data" : `${format(row)} ${measure.unit}`.trim();
+    const value = row[name] === null ? "no data" : `${format(row)}\u00a0${measure.unit}`.trim();
     const remarks = remarksOf(measure, row);
     return `${groups[group]}: ${value}${remarks && ` (${remarks})`}`;
   };
