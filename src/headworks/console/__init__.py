@@ -27,7 +27,7 @@ The console is a separate, stateless process (`__main__.py`). It serves `static/
 
 `view` (`static/view.js`) also exposes the route (`#/topics/NAME?filter=x` gives `view.args` and `view.query`), stores
 filters in the URL (`view.set`) and registers cleanup callbacks (`view.leave`). Shared elements are in
-`static/parts.js`, virtualised tables in `static/table.js`, action buttons in `static/actions.js`, and colour and
+`static/parts.js`, virtualised tables in `static/table.js`, buttons and their dialog in `static/act.js`, and colour and
 spacing variables at the top of `static/console.css`.
 
 A platform may have 10,000 units, so pages never fetch them all. The server filters, sorts and paginates
