@@ -99,7 +99,11 @@ def follower_of(
     return OtherNodes(client, report, follow=True).follower(local_follower, remote_names, remote_query(query, grep))
 
 
-def remote_query(query: LogQuery, grep: str | None = None, level: str | None = None) -> dict[str, Any]:
-    """The equivalent of `query` for other nodes. `grep` and `level` are passed as the user typed them."""
+def remote_query(
+    query: LogQuery, grep: str | None = None, level: str | None = None, find: str | None = None
+) -> dict[str, Any]:
+    """The equivalent of `query` for other nodes. The filters are passed as the user typed them."""
     fields = {name: getattr(query, name) for name in ("since", "until", "tail", "stream", "previous")}
+    if find:  # a node that runs 0.6.0 refuses the field
+        fields["find"] = find
     return {**fields, "run": split_node(query.run)[0] if query.run else None, "grep": grep, "level": level}

@@ -146,6 +146,12 @@ def output_options[Function: Callable[..., Any]](function: Function) -> Function
     return home_option(format_options(function))
 
 
+def search_option[Function: Callable[..., Any]](function: Function) -> Function:
+    """Add `--search`, which takes the terms of the console's search fields."""
+    text = "Only entries that match these words and labels, ignoring case and accents."
+    return click.option("--search", metavar="TERMS", help=text)(function)
+
+
 def allow_move[Function: Callable[..., Any]](function: Function) -> Function:
     """Add `--allow-move`."""
     text = "Allow units with a volume or `data:` to change nodes. Their data is not copied."

@@ -7,7 +7,7 @@ of a unit has its explanation from `GET /v1/problems` in `problem`.
 
 import asyncio
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from math import inf
 from typing import Annotated, Any, Literal
 
@@ -16,7 +16,9 @@ import msgspec
 from headworks.console.platform_calls import OK, SharedAnswers
 from headworks.console.secret_filter import SecretFilter
 from headworks.errors import Unavailable
+from headworks.model.alarms.search import alert_line
 from headworks.model.health.conditions import Kind
+from headworks.model.search import Search
 from headworks.names import EVERY, on_node, split_node, unit_of
 
 POLL_S = 5.0
@@ -32,7 +34,7 @@ _FILTERS: dict[str, Callable[[Entry], bool]] = {
 
 
 class AlertQuery(msgspec.Struct, frozen=True):
-    """`filter` is a substring of the ID, text, key or a label, and `keys` selects the alarms of these devices."""
+    """`filter` has search terms, and `keys` selects the alarms of these devices."""
 
     filter: str = ""
     show: Literal["all", "critical", "unacknowledged", "silenced"] = "all"
@@ -40,14 +42,16 @@ class AlertQuery(msgspec.Struct, frozen=True):
     offset: Annotated[int, msgspec.Meta(ge=0)] = 0
     limit: Annotated[int, msgspec.Meta(ge=1, le=ENTRIES_MAX)] = ENTRIES_MAX
 
-    def matches(self, entry: Entry) -> bool:
-        """Whether the entry passes all filters."""
-        key = entry.get("key", "")
-        if self.keys and self.keys.isdisjoint((key, (entry.get("reading") or {}).get("key"))):
-            return False
-        labels = (f"{name}={value}" for name, value in entry.get("labels", {}).items())
-        text = " ".join((entry["about"], entry["text"], key, entry.get("headline", ""), *labels))
-        return _FILTERS[self.show](entry) and self.filter.lower() in text.lower()
+    def select(self, entries: Iterable[Entry]) -> list[Entry]:
+        """The entries that pass all filters."""
+        search = Search(self.filter)
+        shown = [entry for entry in entries if _FILTERS[self.show](entry) and self._has_key(entry)]
+        return [entry for entry in shown if search.matches(alert_line(entry))] if search else shown
+
+    def _has_key(self, entry: Entry) -> bool:
+        return not self.keys or not self.keys.isdisjoint(
+            (entry.get("key", ""), (entry.get("reading") or {}).get("key"))
+        )
 
 
 class AlertList:
@@ -81,9 +85,9 @@ class AlertList:
     async def page(self, query: AlertQuery) -> dict[str, Any]:
         """One page of the matching entries; the last one if the list has shrunk below `offset`."""
         await self.load(3 * POLL_S if query.keys else 0.0)  # devices and dashboards rely on the badge's polling
-        matching = list(filter(query.matches, self._entries))
+        matching = query.select(self._entries)
         offset = min(query.offset, max(0, len(matching) - 1) // query.limit * query.limit)
-        ended = [] if query.keys else list(filter(query.matches, self._ended))
+        ended = [] if query.keys else query.select(self._ended)
         return {
             "ended": ended[: query.limit],
             "ended_total": len(ended),

@@ -18,6 +18,7 @@ from headworks.client import Client
 from headworks.console.secret_filter import SecretFilter
 from headworks.errors import Refused
 from headworks.foundation.http_server import json_response
+from headworks.model.supervision.unit_list import search_units
 from headworks.names import short
 
 CHUNK_BYTES = 256 * 1024
@@ -38,7 +39,7 @@ async def search(client: Client, secrets: SecretFilter, http: Request) -> Respon
     query = {name: value for name, value in _query(http).items() if name in (*TEXTS, "limit")}
 
     def search_logs() -> dict[str, Any]:
-        names = [name for name in client.at_once().names() if word.lower() in short(name).lower()]
+        names = search_units(word, client.at_once().names())
         return client.search_logs(names, cursor=cursor, redact=redact, **query)
 
     return json_response(await asyncio.to_thread(search_logs))

@@ -6,19 +6,18 @@ fills one with the devices of a node, and `historian/search/` another with the k
 
 from collections.abc import Generator, Iterable, Sequence
 from functools import cache
-from itertools import compress
 from operator import itemgetter
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from headworks.model.search import Search, fold, searchable
 from headworks.model.signals.catalog import FoundSignals, SignalDetails, SignalQuery, SignalRef, SignalType
 from headworks.model.signals.devices import Labels
 from headworks.signals.index import natural
 
 SIGNALS_MAX = 500_000  # in one catalog
 STEP_SIGNALS = 200
-_LABEL = "\v"  # precedes each label in a line
 
 
 class CatalogField(NamedTuple):
@@ -83,9 +82,9 @@ class SignalCatalog:
 
     def search(self, text: str, limit: int) -> Matches:
         """The signals that match every word, in the order of `joined_signals`."""
-        numbers, lines = _matching(self._lines, text)
-        name = f"{text.strip().casefold()}\t"
-        exact = list(compress(numbers, [line.startswith(name) for line in lines])) if "." in name else []
+        numbers = Search(text).select(self._lines)
+        name = f"{fold(text.strip())}\t"
+        exact = [number for number in numbers if self._lines[number].startswith(name)] if "." in name else []
         first = list(dict.fromkeys([*exact[:limit], *numbers[:limit]]))[:limit]
         return Matches([(self._devices[number], self._fields[number]) for number in first], len(numbers))
 
@@ -96,7 +95,7 @@ def search_among(signals: Sequence[SignalDetails], query: SignalQuery) -> FoundS
     for item in signals:
         device = CatalogDevice(item.topic, item.key, item.node, item.labels, ())
         lines += _lines(device, [CatalogField(item.field, item.type, item.unit)])
-    matches = [signals[number] for number in _matching(lines, query.search)[0]]
+    matches = [signals[number] for number in Search(query.search).select(lines)]
     return joined_signals([FoundSignals(matches, len(matches))], query)
 
 
@@ -112,10 +111,10 @@ def joined_signals(parts: Sequence[FoundSignals], query: SignalQuery) -> FoundSi
         if other is not signal:
             newest, older = (signal, other) if (signal.at or 0) > (other.at or 0) else (other, signal)
             distinct[signal.ref] = replace(newest, type=older.type) if newest.type == "unknown" else newest
-    name = query.search.strip().casefold()
+    name = fold(query.search.strip())
 
     def position(item: SignalDetails) -> tuple[bool, str, str]:
-        is_exact = f"{item.key}.{item.field}".casefold() == name
+        is_exact = fold(f"{item.key}.{item.field}") == name
         return not is_exact, _device_position(item.key, item.topic, item.node), natural(item.field)
 
     signals = sorted(distinct.values(), key=position)
@@ -128,22 +127,8 @@ def joined_signals(parts: Sequence[FoundSignals], query: SignalQuery) -> FoundSi
 
 
 def _lines(device: CatalogDevice, fields: Iterable[CatalogField]) -> list[str]:
-    labels = "".join([f"{_LABEL}{name}={value} " for name, value in device.labels.items()])
-    rest = f"{device.topic}\t{device.node}{labels}"
-    return [f"{device.key}.{field.name}\t{field.unit}\t{rest}".casefold() for field in fields]
-
-
-def _matching(lines: Sequence[str], text: str) -> tuple[Sequence[int], Sequence[str]]:
-    """The lines with every word, after their numbers. `line=2` must be a whole label, so it does not find `line=21`."""
-    numbers: Sequence[int] = range(len(lines))
-    for word in sorted(set(text.casefold().split()), key=len, reverse=True):
-        if "=" in word:
-            label = f"{_LABEL}{word} "
-            fits = [word in line and (label in line or word in line.partition(_LABEL)[0]) for line in lines]
-        else:
-            fits = [word in line for line in lines]
-        numbers, lines = list(compress(numbers, fits)), list(compress(lines, fits))
-    return numbers, lines
+    rest = searchable((device.topic, device.node), device.labels)
+    return [fold(f"{device.key}.{field.name}\t{field.unit}\t") + rest for field in fields]
 
 
 def _device_position(key: str, topic: str, node: str) -> str:

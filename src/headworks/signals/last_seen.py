@@ -88,8 +88,12 @@ class LastSeen:
             for device, _ in self._devices.get(node, {}).values()
             if chosen.topic in ("", device.topic) and is_chosen(device.key)
             if not (chosen.only_bad and device.quality == "good")
-            if chosen.fits((device.key, device.topic, device.stage), device.labels)
+            if chosen.fits(_texts(device), device.labels)
         ]
+
+
+def _texts(device: Device) -> tuple[str, ...]:
+    return device.key, device.topic, device.stage, "disconnected", *(reading.unit for reading in device.readings)
 
 
 def with_record(device: Device, record: LatestRecord) -> Device:

@@ -6,8 +6,8 @@ A page is merged from sorted runs, one for each stage and state. Only its device
 import heapq
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import cache
-from itertools import islice
+from functools import cache, lru_cache
+from itertools import islice, repeat
 from typing import Literal, NamedTuple
 
 import msgspec
@@ -15,9 +15,10 @@ from msgspec.structs import replace
 
 from headworks.foundation.redact import Redactor
 from headworks.model.label_selectors import fits_labels
+from headworks.model.search import Search, fold, searchable
 from headworks.model.signals.devices import STATES, DeviceState, Labels
 from headworks.model.signals.validity import Quality, SignalKind
-from headworks.signals.index import DeviceIndex, LabelPairs, label_values, natural
+from headworks.signals.index import DeviceIndex, label_values, natural
 from headworks.signals.readings import READINGS_MAX, DeviceReading, readings_of
 from headworks.signals.states import StageDevices, reading_state
 from headworks.signals.table import DeviceTable
@@ -26,6 +27,7 @@ from headworks.values.types import matcher
 FAILED = "failed"  # selects every state but `good`
 EVALUATED_MAX = 500  # matches of a stage; the states of more come from its index
 Order = Literal["key", "natural", "state"]
+_parsed = lru_cache(Search)
 
 
 class Device(msgspec.Struct, frozen=True):
@@ -55,7 +57,7 @@ class Device(msgspec.Struct, frozen=True):
 
 
 class DeviceFilter(NamedTuple):
-    """Selects devices. `keys` are globs or literal keys; `search` is a part of a key, topic, stage or label."""
+    """Selects devices. `keys` are globs or literal keys; `search` has terms (`model/search.py`)."""
 
     search: str = ""
     topic: str = ""
@@ -77,13 +79,8 @@ class DeviceFilter(NamedTuple):
         return lambda key: key in literal or is_match(key)
 
     def fits(self, names: Iterable[str], labels: Labels) -> bool:
-        """Apply `labels` and `search`. The label `line=2` is also found as `line2` and `line 2`."""
-        if self.labels and not fits_labels(self.labels, labels):
-            return False
-        if not self.search:
-            return True
-        spellings = (f"{name}={value}\n{name}{value}\n{name} {value}" for name, value in labels.items())
-        return self.search.casefold() in "\n".join((*names, *spellings)).casefold()
+        """Apply `labels` and `search`."""
+        return fits_labels(self.labels, labels) and _parsed(self.search).matches(searchable(names, labels))
 
     def fits_state(self, state: DeviceState) -> bool:
         """Apply `state`."""
@@ -132,7 +129,7 @@ def select(table: DeviceTable, chosen: DeviceFilter, page: slice) -> Selection:
             continue
         index = indexes[name] = table.index(name, chosen.redactor)
         outages[name] = table.outage(name)
-        matches = _matches(index, name, chosen)
+        matches = _matches(index, name, chosen, outages[name], now_s)
         if matches is None:
             pairs += [(label, value) for label, values in index.label_summary().items() for value in values]
         else:
@@ -155,6 +152,16 @@ def select(table: DeviceTable, chosen: DeviceFilter, page: slice) -> Selection:
     return Selection(devices, _length(listed), state_counts(counts), label_values(pairs))
 
 
+def matching_keys(table: DeviceTable, chosen: DeviceFilter) -> dict[str, set[str]]:
+    """The keys that fit a filter, apart from its `state` and `topic`, by stage."""
+    keys = dict[str, set[str]]()
+    for name in table.stages:
+        index = table.index(name, chosen.redactor)
+        matches = _matches(index, name, chosen, table.outage(name), table.clock())
+        keys[name] = set(map(index.shown, index.labels if matches is None else matches))
+    return keys
+
+
 def sort_key(order: str) -> Callable[[Device], tuple[bool, str, str, str, str]]:
     """`natural` puts `oven-2` before `oven-10`. So does `state`, which begins with the failed devices."""
 
@@ -170,26 +177,48 @@ def state_counts(counts: Mapping[str, int]) -> dict[str, int]:
     return {state: counts.get(state, 0) for state in STATES}
 
 
-def _matches(index: DeviceIndex, name: str, chosen: DeviceFilter) -> list[str] | None:
+def _matches(index: DeviceIndex, name: str, chosen: DeviceFilter, outage: str, now_s: float) -> list[str] | None:
     """The devices of a stage that fit a filter, apart from its `state`, in order. None if it selects all of them."""
     if not (chosen.keys or chosen.search or chosen.labels or chosen.only_bad):
         return None
     keys = _with_chosen_keys(index, chosen)
-    if chosen.search or chosen.labels:
-        names, part = (index.stage.header.topic, name), chosen.search.casefold()
-
-        @cache
-        def missing_part(pairs: LabelPairs) -> str | None:
-            """The text that a key with these labels must contain; None if they exclude it."""
-            if not fits_labels(chosen.labels, labels := dict(pairs)):
-                return None
-            return "" if chosen.fits(names, labels) else part
-
-        parts = map(missing_part, map(index.labels.__getitem__, keys))
-        shown = map(index.shown, keys) if index.redacted_keys else keys
-        rows = zip(keys, shown, parts, strict=True)
-        keys = [key for key, text, part in rows if part is not None and part in text.casefold()]
+    if chosen.labels:
+        fitting = {pairs for pairs in index.label_counts if fits_labels(chosen.labels, dict(pairs))}
+        keys = [key for key in keys if index.labels[key] in fitting]
+    if search := _parsed(chosen.search):
+        lines = _lines(index, name, keys)
+        if search.mentions(*STATES):
+            index.refresh_states(now_s)
+            states = repeat("disconnected") if outage else map(index.states.__getitem__, keys)
+            lines = [f"{state}\t{line}" for state, line in zip(states, lines, strict=False)]
+        for unit in set(map(fold, set(index.stage.header.units.values()))).intersection(search.words):
+            measuring = _keys_with_unit(index, unit)
+            lines = [f"{unit}\t{line}" if key in measuring else line for key, line in zip(keys, lines, strict=True)]
+        keys = [keys[number] for number in search.select(lines)]
     return [key for key in keys if _is_bad(index.stage, key)] if chosen.only_bad else keys
+
+
+def _lines(index: DeviceIndex, name: str, keys: Sequence[str]) -> list[str]:
+    """The searchable key, topic, stage and labels of each device."""
+    shared = cache(lambda pairs: searchable((index.stage.header.topic, name), dict(pairs)))
+    return [f"{fold(index.shown(key))}\t{shared(index.labels[key])}" for key in keys]
+
+
+def _keys_with_unit(index: DeviceIndex, unit: str) -> set[str]:
+    """The devices that have a field with this folded unit. Decoding all records would block the loop."""
+    keys, fields = set[str](), set[bytes]()
+    for name, text in index.stage.header.units.items():
+        if fold(text) != unit:
+            continue
+        key, _, field = name.rpartition(".")
+        if own := index.labels.keys() & {name, key or name}:  # see `readings_of`
+            keys |= own
+        elif len(fields) < READINGS_MAX:
+            fields.add(msgspec.json.encode(field))
+    for record in index.stage.latest if fields else ():
+        if any(field in record.value for field in fields):
+            keys.add(record.key)
+    return keys
 
 
 def _with_chosen_keys(index: DeviceIndex, chosen: DeviceFilter) -> list[str]:

@@ -48,6 +48,9 @@ class Engine(Protocol):
     async def get(self, names: Sequence[str]) -> list[Value]:
         """The values of these names; unknown ones are left out."""
 
+    async def names(self) -> Sequence[str]:
+        """All names, in any order."""
+
     async def list(self, patterns: Sequence[str] = (), *, after: str = "", limit: int = 1000) -> list[Value]:
         """The values whose names match and sort after `after`, in name order."""
 

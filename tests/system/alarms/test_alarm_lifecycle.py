@@ -138,7 +138,8 @@ def test_the_rule_of_an_app_is_routed_silenced_and_retired():
         (app := here.root / "shop").mkdir()
         (app / "app.yaml").write_text(APP)
         here.hw("deploy", str(app)).good()
-        assert "'rule:shop/hot:*'" in here.hw("alert", "silence", "shop/hot", "--for", "1h").good().out
+        assert "silenced rule:shop/hot:*" in here.hw("alert", "silence", "shop/hot", "--for", "1h").good().out
+        here.hw("alert", "unsilence", "shop/hot").good()
         here.hw("alert", "silence", "rule:shop/hot:q*", "--for", "1h").good()
         send(here, {"quiet": 95, "gone": 95, "back": 95, "in/hunter 22/x": 95})
         wait_for(lambda: len(pager.alerts()) == 3 and len(alarms(here)) == 4, "the routed alarms")

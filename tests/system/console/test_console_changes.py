@@ -16,11 +16,10 @@ def test_changes_are_filtered_and_show_their_plan(browser: Browser) -> None:
         try:
             tab.open("events?show=history")
             entries = tab.page.get_by_role("list", name="Changes").get_by_role("listitem")
-            tab.page.get_by_label("Person or grant").fill("ann")
+            tab.page.get_by_label("Filter events").fill("ANN")
             expect(entries).to_have_count(1)
             expect(entries).to_contain_text("refused: it is declared")
-            tab.page.get_by_label("Person or grant").fill("")
-            tab.page.get_by_label("Unit, app, topic").fill("job")
+            tab.page.get_by_label("Filter events").fill("job")
             expect(entries).to_have_count(2)
             expect(entries.first).to_contain_text("tasks.job.timeout: removes a check or limit")
             entries.first.get_by_text("Plan:").click()

@@ -20,7 +20,7 @@ def test_alerts_and_problems_are_merged_and_ordered_by_severity() -> None:
 
 def test_an_alarm_is_found_by_its_device_or_its_record_key() -> None:
     alarm = {"about": "rule:hot:K%C3%BChler", "text": "too hot", "key": "Kühler", "reading": {"key": "hall/7"}}
-    assert AlertQuery(filter="KÜHL", show="unacknowledged").matches(alarm)
-    assert AlertQuery(keys=frozenset({"hall/7"})).matches(alarm)
-    assert not AlertQuery(keys=frozenset({"hall"})).matches(alarm)
-    assert not AlertQuery(show="silenced").matches(alarm)
+    assert AlertQuery(filter="KUHL", show="unacknowledged").select([alarm])
+    assert AlertQuery(keys=frozenset({"hall/7"})).select([alarm])
+    assert not AlertQuery(keys=frozenset({"hall"})).select([alarm])
+    assert not AlertQuery(show="silenced").select([alarm])

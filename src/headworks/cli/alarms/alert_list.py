@@ -12,6 +12,7 @@ from headworks.client.responses import (
     Alerts,
     AlertShape,
     AlertTable,
+    Covered,
     RetiredDevice,
     Silences,
     StoredSilence,
@@ -19,6 +20,7 @@ from headworks.client.responses import (
 )
 from headworks.foundation.control_characters import strip_controls
 from headworks.foundation.durations import span
+from headworks.foundation.sizes import pluralize
 from headworks.names import on_node, short, short_names
 from headworks.operations.times import clock
 lazy from headworks.cli.query_output import print_csv
@@ -32,11 +34,13 @@ PRUNED = "some episodes of this period are no longer stored"
 STATES = {"recovering": "no longer active", "stale": "last known state: its rule or node is not reporting"}
 
 
-def view(response: Alerts, display: Display) -> list[str]:
+def view(response: Alerts, display: Display, *, is_search: bool = False) -> list[str]:
     """Render `hw.alerts/1`."""
     lines = [line for alert in response["alerts"] for line in lines_of(alert, display)]
     if any(alert["about"].endswith(":+") for alert in response["alerts"]) and "counts" not in response:
         lines.append("`hw alert ls --all` lists the further keys")
+    if is_search and not lines:
+        lines = ["no matching open alerts"]
     lines = lines or ["no alerts; `hw status` also shows problems that are too recent to raise one"]
     if ended := response.get("ended"):
         shown = ended if "counts" in response else ended[:ENDED_MAX]
@@ -110,9 +114,20 @@ def silence_view(response: StoredSilence, display: Display) -> list[str]:
     begin, end = (clock(at, now=display.now) for at in (silence["from_at"], silence["until_at"]))
     text = f"silenced {silence['pattern']} from {begin} until {end} (ID {silence['id']})"
     if silence["state"] == "expired":
-        text = f"ended the silence of {silence['pattern']}"
-    lines = filter(None, (text, response["warning"]))
+        text = response["warning"] or f"ended the silence of {silence['pattern']}"
+    elif response["warning"]:
+        text = f"warning: {response['warning']}; saved {silence['pattern']} until {end} (ID {silence['id']})"
+    lines = [text]
+    if coverage := response.get("coverage"):
+        lines += _covered(coverage["alerts"], "open alert") + _covered(coverage["devices"], "device")
+        lines += _covered(coverage["rules"], "rule") + _covered(coverage["units"], "unit")
     return [*map(strip_controls, lines), *_unreachable(response["unreachable"], is_change=True)]
+
+
+def _covered(covered: Covered, noun: str) -> list[str]:
+    omitted = covered["count"] - len(covered["names"])
+    names = ", ".join(map(short, covered["names"])) + (f" and {omitted:,} more" if omitted else "")
+    return [f"  covers {pluralize(covered['count'], noun)}: {names}"] if covered["count"] else []
 
 
 def silences_view(response: Silences, display: Display) -> list[str]:

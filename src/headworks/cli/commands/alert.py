@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 from urllib.parse import quote
 
@@ -9,7 +10,7 @@ import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.declaration import declare
-from headworks.cli.options import home_option, known_names, output_options
+from headworks.cli.options import home_option, known_names, output_options, search_option
 from headworks.cli.text import Display
 from headworks.client import ANY_BYTES, Client
 from headworks.client.responses import (
@@ -21,6 +22,7 @@ from headworks.client.responses import (
     NotificationTest,
     OneEpisode,
     RetiredDevice,
+    SilencePreview,
     Silences,
     StoredSilence,
 )
@@ -89,17 +91,18 @@ def alert() -> None:
 @declare(role="viewer", recorded=None)
 @alert.command()
 @click.option("--all", "is_all", is_flag=True, help="Include all nodes and every key of a flood, most urgent first.")
+@search_option
 @output_options
 @click.pass_obj
-def ls(cli: CliContext, is_all: bool) -> None:
+def ls(cli: CliContext, is_all: bool, search: str | None) -> None:
     """List open alerts, and alarms that have ended unacknowledged.
 
     A problem becomes an alert after the delay in `alerts: {after: …}`, or immediately if a unit has failed and will not
     be retried. Units that wait for a failed dependency do not raise separate alerts.
     """
     cli.show(
-        cli.client().fetch(Alerts, "GET", "/v1/alerts", all=int(is_all)),
-        view,
+        cli.client().fetch(Alerts, "GET", "/v1/alerts", all=int(is_all or bool(search)), search=search),
+        partial(view, is_search=bool(search)),
         lambda response: [entry["about"] for entry in response["alerts"]],
     )
 
@@ -150,8 +153,9 @@ def silence(
 ) -> None:
     """Suppress notifications for a limited time.
 
-    PATTERN matches a device ('pump-*'), a unit or the ID of an alert ('rule:hot:*'), on all nodes. Silenced alerts stay
-    listed, and are sent again if they are still open at the end. With --label, PATTERN is optional.
+    PATTERN names a device (pump-3, 'pump-*'), a rule, a unit, a label ('district=Old town') or the ID of an alert, on
+    all nodes. Case and accents are ignored, but names must be complete. Silenced alerts stay listed, and are sent again
+    if they are still open at the end. With --label, PATTERN is optional.
     """
     if not (pattern or labels):
         raise click.UsageError("Missing argument 'PATTERN' or option '--label'.")
@@ -167,11 +171,12 @@ def silence(
 
 @declare(role="viewer", recorded=None)
 @alert.command()
+@search_option
 @output_options
 @click.pass_obj
-def silences(cli: CliContext) -> None:
+def silences(cli: CliContext, search: str | None) -> None:
     """List active and planned silences."""
-    response = cli.client().fetch(Silences, "GET", "/v1/silences")
+    response = cli.client().fetch(Silences, "GET", "/v1/silences", search=search)
     cli.show(response, silences_view, lambda response: [entry["id"] for entry in response["silences"]])
 
 
@@ -183,10 +188,15 @@ def silences(cli: CliContext) -> None:
 def unsilence(cli: CliContext, name: str) -> None:
     """End or cancel a silence.
 
-    NAME is its ID or pattern, as listed by `hw alert silences`.
+    NAME is its ID or pattern, as listed by `hw alert silences` or as given to `hw alert silence`.
     """
-    listed = cli.client().fetch(Silences, "GET", "/v1/silences")["silences"]
-    ids = [entry["id"] for entry in listed if name in (entry["id"], entry["pattern"])]
+    stored = cli.client().fetch(Silences, "GET", "/v1/silences", all=1)["silences"]
+    named = [entry for entry in stored if name in (entry["id"], entry["pattern"])]
+    if not named:
+        title = cli.client().fetch(SilencePreview, "GET", "/v1/silences/preview", pattern=name)["title"]
+        named = [entry for entry in stored if entry["pattern"] == title]
+    last = sorted(named, key=lambda entry: entry["until_at"])[-1:]
+    ids = [entry["id"] for entry in [entry for entry in named if entry["state"] != "expired"] or last]
     if not ids:
         raise NotFound(f"cannot find the silence {name!r}", hint="run `hw alert silences`", code="no_silence")
     if len(ids) > 1:
@@ -208,6 +218,7 @@ def unsilence(cli: CliContext, name: str) -> None:
     "--limit", type=click.IntRange(0, 50_000), metavar="N", help="List at most N episodes (default: 50, or all as CSV)."
 )
 @click.option("--csv", "is_csv", is_flag=True, help="Print the episodes as CSV.")
+@search_option
 @output_options
 @click.pass_obj
 def history(
@@ -219,13 +230,14 @@ def history(
     labels: tuple[str, ...],
     limit: int | None,
     is_csv: bool,
+    search: str | None,
 ) -> None:
     """List the episodes of alerts, and rank the most frequent ones.
 
-    Each violation of a rule is an episode. PATTERN selects devices, units or IDs, as for `hw alert silence`.
+    Each violation of a rule is an episode. PATTERN is the whole name of a device, rule or unit, an ID, or a glob.
     """
     period = {name: max(0.0, instant(text, time.time())) for name, text in (("since", since), ("until", until)) if text}
-    query: dict[str, Any] = {"pattern": pattern, "label": labels, **period}
+    query: dict[str, Any] = {"pattern": pattern, "label": labels, "search": search, **period}
     if is_csv:
         table = cli.client().fetch(AlertTable, "GET", "/v1/alerts/history/table", limit=limit, **query)
         print_history_csv(table)

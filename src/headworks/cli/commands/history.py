@@ -12,7 +12,7 @@ import click
 
 from headworks.cli.context import CliContext, format_response, print_lines
 from headworks.cli.declaration import declare
-from headworks.cli.options import output_options, unit_name, which_node
+from headworks.cli.options import output_options, search_option, unit_name, which_node
 from headworks.cli.text import Display, columns
 from headworks.client import Client
 from headworks.client.responses import Archives, Events, EventShape, Request, Requests
@@ -67,6 +67,7 @@ STATUS_COLOURS = {"waiting": "yellow", "open": "yellow", "done": "green", "faile
     help="Only changes of this unit, app, topic, secret, grant or setting. Repeatable.",
 )
 @click.option("--plan", is_flag=True, help="Show changes with all settings of their plans.")
+@search_option
 @which_node
 @output_options
 @click.pass_obj
@@ -84,6 +85,7 @@ def events(cli: CliContext, /, name: str | None, follow: bool, limit: int, since
     query: dict[str, Any] = {
         "about": None if of_changes else _resolve_subject(client, name),
         "kind": list(kinds) or None,
+        "search": options["search"],
         "since": None if since is None else instant(since, time.time()),
     }
     if of_changes:
@@ -93,7 +95,7 @@ def events(cli: CliContext, /, name: str | None, follow: bool, limit: int, since
     if of_changes and since and not has_limit:
         limit = CHANGES_MAX
     response = client.events(limit=limit, **query)
-    if (of_changes or since) and not has_limit and len(response["events"]) == limit:
+    if (of_changes or since or options["search"]) and not has_limit and len(response["events"]) == limit:
         advice = "narrow the search" if limit == CHANGES_MAX else "use -n"
         cli.message(f"showing only the newest {limit:,} entries; {advice} to see older ones", "yellow")
     if response.get("more"):

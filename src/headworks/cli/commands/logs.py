@@ -5,7 +5,6 @@ fetches those of other nodes. Lines are printed as `web.1 | text`, with a colour
 bytes that the program wrote.
 """
 
-import os
 import re
 import sys
 import time
@@ -29,7 +28,7 @@ from headworks.client.find_home import not_running
 from headworks.errors import Error, NotFound, Refused, Unavailable
 from headworks.exit_codes import Exit
 from headworks.foundation.control_characters import json_text, strip_controls
-from headworks.host.output.levels import LEVELS, LevelPattern
+from headworks.host.output.levels import LEVELS, line_pattern
 from headworks.model.supervision.selection import Selector
 from headworks.names import (
     EVERY,
@@ -51,6 +50,7 @@ lazy from headworks.host.output.follower import Follower
 lazy from headworks.host.output.lines import Line
 lazy from headworks.host.output.reader import LogQuery, read_logs
 lazy from headworks.host.output.written import wait_for_output
+lazy from headworks.model.supervision.unit_list import search_units
 lazy from headworks.operations.times import instant
 
 NAME_COLOURS = ("cyan", "yellow", "green", "magenta", "blue")
@@ -68,6 +68,8 @@ TAIL = 100  # default number of lines, so that a whole day does not flood the te
 @click.option("--since", metavar="WHEN", help="Start at this time: `10m`, `14:05` or `2026-05-01 08:00`.")
 @click.option("--until", metavar="WHEN", help="End at this time.")
 @click.option("-g", "--grep", metavar="REGEX", help="Only lines that match.")
+@click.option("--find", metavar="TEXT", help="Only lines that contain this text, ignoring case and accents.")
+@click.option("--filter", "unit_terms", default="", metavar="TERMS", help="Only units whose names match.")
 @click.option("--level", type=click.Choice(LEVELS), help="Only lines with this log level or higher.")
 @click.option("--stderr", "only_stderr", is_flag=True, help="Only stderr.")
 @click.option("-p", "--previous", is_flag=True, help="Show the previous run.")
@@ -82,11 +84,16 @@ def logs(cli: CliContext, /, names: tuple[str, ...], follow: bool, raw: bool, ti
     NAMES are units, instances or a single run (`web#12`). Without NAMES, the logs of all units are merged in
     chronological order.
     """
+    if options["grep"] and options["find"]:
+        raise click.UsageError("Use either --grep or --find.")
+    unit_terms = options.pop("unit_terms")
     selector = Selector(options.pop("labels"), options.pop("app"))
     if cli.node is None and not follow and len(nodes := {split_node(name)[1] for name in names}) == 1:
         cli.node = nodes.pop() or None  # a single node gets more time to respond
     others = OtherNodes.of(cli, follow=follow)
     chosen = _instances(cli, names, selector, others)
+    if chosen and not (chosen := search_units(unit_terms, chosen)):
+        cli.message(NO_UNIT)
     if not chosen:
         return
     run = named_run(names, chosen)
@@ -96,7 +103,7 @@ def logs(cli: CliContext, /, names: tuple[str, ...], follow: bool, raw: bool, ti
             wait_for_output(cli.home, run)
     query = _build_query(run, options, all_of_it=not sys.stdout.isatty() and not follow, redact=cli.redactor())
     printer = Printer(cli, chosen, raw=raw, times=times)
-    sources = _Sources(cli, others, chosen, is_all=not names and not any(selector))
+    sources = _Sources(cli, others, chosen, is_all=not (names or unit_terms or any(selector)))
     if not follow:
         past_lines = sources.past(query, options)
         if cli.form in ("json", "yaml") and not raw:
@@ -138,7 +145,7 @@ class _Sources:
         if self._others is None or not (self._remote_names or self._is_all):
             return local
         return self._others.past(
-            local, self._requested_remote_names, remote_query(query, choice["grep"], choice["level"])
+            local, self._requested_remote_names, remote_query(query, choice["grep"], choice["level"], choice["find"])
         )
 
     def follower(self, query: LogQuery, choice: dict[str, Any]) -> Follower | AllFollower:
@@ -148,7 +155,7 @@ class _Sources:
             assert local is not None
             return local
         return self._others.follower(
-            local, self._requested_remote_names, remote_query(query, choice["grep"], choice["level"])
+            local, self._requested_remote_names, remote_query(query, choice["grep"], choice["level"], choice["find"])
         )
 
     @property
@@ -270,14 +277,12 @@ def _build_query(
     """Build the query from the command's options."""
     since, until, tail, grep, level = (options[name] for name in ("since", "until", "tail", "grep", "level"))
     try:
-        pattern = re.compile(os.fsencode(grep)) if grep else None
+        pattern = line_pattern(grep, options["find"], level)
     except re.error as error:
         raise Refused(
             f"cannot parse {grep!r} as a regular expression: {error}",
             hint="escape special characters with a backslash to match them literally",
         ) from None
-    if level:
-        pattern = _with_level(str(level), pattern)
     now = time.time()
     unlimited = all_of_it or since or options["previous"] or run
     return LogQuery(
@@ -291,10 +296,6 @@ def _build_query(
         unread=True,
         redact=redact,
     )
-
-
-def _with_level(level: str, inner: re.Pattern[bytes] | None) -> re.Pattern[bytes]:
-    return LevelPattern(level, inner)  # type: ignore[return-value]
 
 
 class Printer:

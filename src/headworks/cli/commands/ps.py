@@ -7,7 +7,15 @@ import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.declaration import declare
-from headworks.cli.options import NO_UNIT, fitting, output_options, selection_options, unit_names, which_node
+from headworks.cli.options import (
+    NO_UNIT,
+    fitting,
+    output_options,
+    search_option,
+    selection_options,
+    unit_names,
+    which_node,
+)
 from headworks.cli.text import Display, age, columns, times
 from headworks.client import Client, name_of
 from headworks.client.responses import ExitShape, Units, UnitShape
@@ -27,10 +35,11 @@ NEVER = "never started"  # not informative for a task that waits for its schedul
 @click.command()
 @unit_names
 @selection_options
+@search_option
 @which_node
 @output_options
 @click.pass_obj
-def ps(cli: CliContext, names: tuple[str, ...], labels: tuple[str, ...], app: str | None) -> None:
+def ps(cli: CliContext, names: tuple[str, ...], labels: tuple[str, ...], app: str | None, search: str | None) -> None:
     """List units with their desired and actual state.
 
     NAMES are units, instances or unique prefixes; the default is all units. Units on other nodes are written as
@@ -38,11 +47,14 @@ def ps(cli: CliContext, names: tuple[str, ...], labels: tuple[str, ...], app: st
     """
     client = cli.all_nodes()
     response = client.units()
-    if names or labels or app:
+    if names or labels or app or search:
         known = [name_of(unit) for unit in response["units"]]
         kept = fitting(
             client, Selector(labels, app), resolve_all(names, known, here=response.get("node", "")) if names else known
         )
+        if search:
+            found = set(client.fetch(Units, "GET", "/v1/units", filter=search, names=1)["names"])
+            kept = [name for name in kept if name in found]
         response["units"] = [unit for unit in response["units"] if name_of(unit) in kept]
         if known and not kept:
             cli.message(NO_UNIT)

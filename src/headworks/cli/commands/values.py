@@ -21,7 +21,7 @@ import click
 from headworks.cli.broken_pipe import until_output_closes
 from headworks.cli.context import CliContext, format_response, print_lines
 from headworks.cli.declaration import declare
-from headworks.cli.options import ValueCommand, output_options
+from headworks.cli.options import ValueCommand, output_options, search_option
 from headworks.cli.text import Display, age, columns, cut, scalar
 from headworks.client import Answer, Client
 from headworks.client.calls import stream
@@ -56,14 +56,15 @@ def values() -> None:
 @declare(role="viewer", recorded=None)
 @values.command()
 @click.argument("patterns", nargs=-1)
+@search_option
 @output_options
 @click.pass_obj
-def ls(cli: CliContext, patterns: tuple[str, ...]) -> None:
+def ls(cli: CliContext, patterns: tuple[str, ...], search: str | None) -> None:
     """List values.
 
     PATTERNS are names or glob patterns such as `plc.*`; the default is all values.
     """
-    cli.show(_fetch_all(cli.client(), patterns), view, _names)
+    cli.show(_fetch_all(cli.client(), patterns, search), view, _names)
 
 
 @declare(role="viewer", recorded=None)
@@ -98,15 +99,18 @@ def get(cli: CliContext, names: tuple[str, ...]) -> None:
     type=click.Choice(["good", "bad", "stale", "disconnected", "failed"]),
     help="Only devices in this state; `failed` is any but `good`.",
 )
+@search_option
 @output_options
 @click.pass_obj
-def devices(cli: CliContext, patterns: tuple[str, ...], labels: tuple[str, ...], state: str | None) -> None:
+def devices(
+    cli: CliContext, patterns: tuple[str, ...], labels: tuple[str, ...], state: str | None, search: str | None
+) -> None:
     """List the devices, with their states, labels and readings.
 
     PATTERNS are keys or glob patterns such as `pump-*`.
     """
     query = {"key": patterns, "label": labels, "state": state or "", "order": "natural", "limit": DEVICES_MAX}
-    response = cli.client().fetch(Devices, "GET", with_query("/v1/devices", {**query, "node": EVERY}))
+    response = cli.client().fetch(Devices, "GET", with_query("/v1/devices", {**query, "search": search, "node": EVERY}))
     for missing in response.get("unreachable", ()):
         cli.message(f"warning: node {missing['node']} is unreachable, so its devices may be missing", "yellow")
     if response["total"] > DEVICES_MAX:
@@ -343,12 +347,13 @@ def _age(entry: Value, display: Display) -> str:
     return age(entry["at"], display)
 
 
-def _fetch_all(client: Client, patterns: tuple[str, ...]) -> Values:
+def _fetch_all(client: Client, patterns: tuple[str, ...], search: str | None = None) -> Values:
     """Fetch all pages of the matching values."""
-    response = client.fetch(Values, "GET", "/v1/values", name=patterns, limit=PAGE)
+    query: dict[str, Any] = {"name": patterns, "search": search, "limit": PAGE}
+    response = client.fetch(Values, "GET", "/v1/values", **query)
     page = response["values"]
     while len(page) == PAGE:
-        page = client.fetch(Values, "GET", "/v1/values", name=patterns, limit=PAGE, after=page[-1]["name"])["values"]
+        page = client.fetch(Values, "GET", "/v1/values", after=page[-1]["name"], **query)["values"]
         response["values"] += page
     return response
 

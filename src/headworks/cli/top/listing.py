@@ -17,6 +17,7 @@ from headworks.client.responses import Problem, UnitShape
 from headworks.foundation.control_characters import one_line
 from headworks.foundation.durations import span
 from headworks.foundation.sizes import pluralize
+from headworks.model.search import SEARCH_CHARS_MAX, Search
 from headworks.names import app_of, number_of, short, short_names, unit_of
 
 TROUBLED = ("failed", "retrying", "backoff", "unknown", "degraded", "skipped")  # the worst first
@@ -51,8 +52,7 @@ def fits(platform: PlatformState, name: str, words: str, now: float) -> bool:
         return True
     unit = platform.units[name]
     parts = (name, unit["found"], unit.get("kind"), about(platform, name, Display(now)), unit.get("description"))
-    text = " ".join(filter(None, parts)).lower()
-    return all(word in text for word in words.lower().split())
+    return Search(words[:SEARCH_CHARS_MAX]).finds(*filter(None, parts))
 
 
 def _problems(platform: PlatformState, shown: set[str]) -> Iterator[Row]:

@@ -2,7 +2,8 @@
 
 import { action } from "./actions.js";
 import { seriesOf } from "./alarm_trends.js";
-import { acknowledge, endSilence, silence } from "./alert_actions.js";
+import { acknowledge } from "./alert_actions.js";
+import { endSilence, silence } from "./silence_dialog.js";
 import { alertLink, coded, currentValue, episodeLink, handling, remedy, severityBadge, splitText, stateAndCauses, styledHeadline } from "./alerts.js";
 import { now } from "./connection.js";
 import { exploreLink } from "./episode_trend.js";

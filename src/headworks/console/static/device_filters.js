@@ -14,7 +14,6 @@ import { count, h } from "./parts.js";
 const MENUS_MAX = 4;
 const MENU_VALUES_MAX = 50;
 const NAME = /^[^\s!=,()]+$/;
-const SELECTOR = /^(![^\s!=,()]+|[^\s!=,()]+ *!?= *[^\s=][^=]*)$/;
 
 /** @param {View} view */
 function chosenLabels(view) {
@@ -22,14 +21,13 @@ function chosenLabels(view) {
 }
 
 /**
- * A search such as `line=2` or `!spare` is a label selector.
+ * The platform interprets the search. One with a label, such as `line=2`, also provides the `terms` of a silence.
  * @param {View} view
  */
 export function selectionOf(view) {
   const typed = view.query.filter ?? "";
   const state = view.query.state ?? (view.query.quality ? "failed" : "");
-  if (SELECTOR.test(typed)) return { search: "", selectors: [...chosenLabels(view), typed], state };
-  return { search: typed, selectors: chosenLabels(view), state };
+  return { search: typed, selectors: chosenLabels(view), terms: /[=!]/.test(typed) ? typed : "", state };
 }
 
 /**

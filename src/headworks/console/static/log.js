@@ -78,7 +78,7 @@ export class Log {
     const { find, kind, line } = this.view.query;
     this.download.href = `download/${this.name}?${new URLSearchParams(this.filters)}`;
     this.timed.href = `download/${this.name}?${new URLSearchParams({ ...this.filters, times: 1 })}`;
-    this.line.replaceChildren(command(`hw logs ${short(this.name)}${kind === "stderr" ? " --stderr" : kind ? ` --level ${kind}` : ""}${find ? ` -g '${find.replaceAll("'", "'\\''")}'` : ""}`));
+    this.line.replaceChildren(command(`hw logs ${short(this.name)}${kind === "stderr" ? " --stderr" : kind ? ` --level ${kind}` : ""}${find ? ` --find '${find.replaceAll("'", "'\\''")}'` : ""}`));
     const part = await this.patiently(() => this.ask(from ?? (line ? { after: Math.max(0, line - PART / 2) } : {})), turn);
     if (!part) return;
     Object.assign(this, { begin: part.begin, end: part.end, first: part.first, last: Math.max(part.last, part.end) });

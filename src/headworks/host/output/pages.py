@@ -4,7 +4,6 @@ A page is addressed by an offset in the instance's journal, so it costs the same
 until it has enough lines or its budget is spent, and reports where it stopped.
 """
 
-import re
 from collections.abc import Iterator
 from itertools import chain
 from pathlib import Path
@@ -14,9 +13,9 @@ from msgspec import UNSET, Struct, UnsetType
 from headworks.errors import NotFound, Refused
 from headworks.foundation.redact import Redactor
 from headworks.host.output.files import directory_of
-from headworks.host.output.levels import LEVELS, LevelPattern
+from headworks.host.output.levels import LEVELS, line_pattern
 from headworks.host.output.lines import Line, join_parts
-from headworks.host.output.reader import ForwardScan, LogQuery, ReadBudget
+from headworks.host.output.reader import ForwardScan, LogQuery, ReadBudget, required_text
 from headworks.streams.log.journal_reader import JournalReader
 
 PART_LINES_MAX = 2000
@@ -80,12 +79,10 @@ def shape(line: Line) -> LogLine:
 
 def part_query(find: str | None, stream: str | None, level: str | None, redact: Redactor | None = None) -> LogQuery:
     """Build the query for a page. `find` is literal, because a regular expression could block the process."""
-    pattern = re.compile(re.escape(find.encode("utf-8", "surrogateescape")), re.IGNORECASE) if find else None
     if level and level not in LEVELS:
         raise Refused(f"cannot use level={level!r}", hint=f"use one of {', '.join(LEVELS)}")
-    if level:
-        pattern = LevelPattern(level, pattern)  # type: ignore[assignment]
-    text = find.encode("utf-8", "surrogateescape").lower() if find else b""
+    pattern = line_pattern(None, find, level)
+    text = required_text(pattern)
     return LogQuery(grep=pattern, text=text, stream=stream or None, redact=redact, effort=ReadBudget(PART_BYTES_MAX))
 
 

@@ -35,7 +35,7 @@ from headworks.host.output.files import (
     raw_files,
 )
 from headworks.host.output.kept_runs import lines_of_kept
-from headworks.host.output.levels import LevelPattern
+from headworks.host.output.levels import LevelPattern, TextPattern, fold_bytes
 from headworks.host.output.lines import Line, decode_read, finds, join_parts, lines_in, text_of_damage
 from headworks.host.output.sparse_files import data_from
 from headworks.host.output.stream_order import in_write_order
@@ -86,7 +86,7 @@ class LogQuery(Struct, frozen=True):
     since: float | None = None  # seconds since the epoch
     until: float | None = None
     tail: int | None = None  # only the newest N lines, across all instances
-    grep: re.Pattern[bytes] | None = None
+    grep: re.Pattern[bytes] | None = None  # see `line_pattern`
     text: bytes = b""  # a lowercase literal that every match of `grep` contains
     stream: str | None = None  # stdout or stderr
     run: str | None = None  # main/web.1#12
@@ -129,8 +129,10 @@ class LogQuery(Struct, frozen=True):
             return True  # the text may overlap a redaction mark, which is not stored
         if data.find(b"\x1b[", HEADER_SIZE) >= 0 or data.endswith(_MORE_HEADER, 0, data.rfind(_READ_HEADER)):
             return True  # the text may be split by colour codes or across records
+        pattern = self.grep.inner if isinstance(self.grep, LevelPattern) else self.grep
+        lower = fold_bytes if isinstance(pattern, TextPattern) else bytes.lower
         names = (first_key(data) or b"").lower().count(self.text) * batch.header.records
-        return data.lower().count(self.text) > names
+        return lower(data).count(self.text) > names
 
     def matches(self, line: Line) -> bool:
         """Whether `grep` matches the redacted line."""
@@ -141,12 +143,14 @@ class LogQuery(Struct, frozen=True):
         return line if self.redact is None else line._replace(data=self.redact.known_bytes(line.data))
 
 
-def required_text(pattern: re.Pattern[bytes] | LevelPattern | None) -> bytes:
+def required_text(pattern: re.Pattern[bytes] | LevelPattern | TextPattern | None) -> bytes:
     """The longest literal that every match contains, in lower case. Empty for a pattern with groups, alternatives,
     character sets, counted repetitions or character codes.
     """
     if isinstance(pattern, LevelPattern):
         pattern = pattern.inner
+    if isinstance(pattern, TextPattern):
+        return pattern.folded
     if pattern is None or pattern.flags & ~re.IGNORECASE:
         return b""
     literals = [b""]

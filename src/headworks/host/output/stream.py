@@ -9,7 +9,6 @@ The process exits when its stdin or stdout is closed. Started by `system/api/log
 `client/node_output.py`.
 """
 
-import re
 import sys
 import time
 from collections.abc import Iterable, Iterator
@@ -21,7 +20,7 @@ import msgspec
 from headworks.errors import Corrupt
 from headworks.foundation.redact import Redactor
 from headworks.host.output.follower import Follower
-from headworks.host.output.levels import LevelPattern
+from headworks.host.output.levels import line_pattern
 from headworks.host.output.lines import Line
 from headworks.host.output.reader import LogQuery, read_logs
 from headworks.host.output.written import wait_for_output
@@ -50,6 +49,7 @@ class WantedOutput(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     stream: str | None = None
     run: str | None = None
     previous: bool = False
+    find: str | None = None
 
 
 class StreamTask(WantedOutput, frozen=True, kw_only=True, forbid_unknown_fields=False):
@@ -63,9 +63,7 @@ class StreamTask(WantedOutput, frozen=True, kw_only=True, forbid_unknown_fields=
 
 def query_of(task: StreamTask) -> LogQuery:
     """Build the log query for a task. Raises re.error."""
-    pattern = re.compile(task.grep.encode("utf-8", "surrogateescape")) if task.grep else None
-    if task.level:
-        pattern = LevelPattern(task.level, pattern)  # type: ignore[assignment]
+    pattern = line_pattern(task.grep, task.find, task.level)
     return LogQuery(
         task.since, task.until, task.tail, pattern, stream=task.stream, run=task.run, previous=task.previous,
         unread=True, redact=Redactor(task.secrets),

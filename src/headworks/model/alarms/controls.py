@@ -14,7 +14,7 @@ from msgspec import Meta, Struct
 
 from headworks.errors import Refused
 from headworks.model.alarms.alerts import Problem
-from headworks.model.alarms.rules import split_alarm_id
+from headworks.model.alarms.rules import alarm_id, split_alarm_id
 from headworks.model.label_selectors import device_selectors, fits_labels
 from headworks.model.signals.devices import split_device_id
 from headworks.names import on_node, short, split_node, unit_of
@@ -36,7 +36,7 @@ class Silence(Struct, frozen=True):
     """Suppresses the notifications of matching alerts. `node` confines it to the edge node that created it.
 
     With `labels`, it covers the devices that match these selectors, among the alerts that match the glob `within`.
-    Its `pattern` is then only a description.
+    Its `pattern` is then only a description. With `rule`, it also covers that rule's alarm without a key.
     """
 
     id: Note
@@ -51,12 +51,18 @@ class Silence(Struct, frozen=True):
     ended_by: Note = ""
     labels: tuple[str, ...] = ()
     within: Pattern = "*"
+    rule: Note = ""
 
     def __post_init__(self) -> None:
         try:
             device_selectors(self.labels)
         except Refused as error:  # from another node; this fails the decoding
             raise ValueError(error.message) from None
+
+    @property
+    def glob(self) -> str:
+        """The pattern that the names of an alert must match."""
+        return self.within if self.labels else self.pattern
 
     @property
     def has_wildcards(self) -> bool:
@@ -136,10 +142,11 @@ class SilenceIndex:
         self._by_name: dict[str, list[Silence]] = {}
         self._wildcards: list[tuple[re.Pattern[str], Silence]] = []
         for silence in silences:
-            glob = silence.within if silence.labels else silence.pattern
-            self._by_name.setdefault(glob, []).append(silence)
+            self._by_name.setdefault(silence.glob, []).append(silence)
+            if silence.rule:
+                self._by_name.setdefault(alarm_id(silence.rule, ""), []).append(silence)
             if silence.has_wildcards:
-                self._wildcards.append((re.compile(translate(glob)), silence))
+                self._wildcards.append((re.compile(translate(silence.glob)), silence))
 
     def find(self, id: str, problem: Problem | None = None) -> Silence | None:
         """The matching silence that ends last. One alert for several devices needs a silence that covers all."""

@@ -10,9 +10,10 @@ from msgspec import Meta, Struct
 
 from headworks.errors import Refused
 from headworks.model.signals.devices import DeviceState, Labels
+lazy from headworks.model.search import Search
 
 REFS_MAX = 64  # in one request
-SEARCH_CHARS_MAX, FOUND, FOUND_MAX = 200, 50, 200
+FOUND, FOUND_MAX = 50, 200
 SignalType = Literal["number", "boolean", "text", "unknown"]
 _Name = Annotated[str, Meta(max_length=1000)]
 
@@ -99,8 +100,7 @@ def parse_query(search: str, limit: str | None, signals: str | None) -> SignalQu
     """Validate the parameters of a search. Raises Refused."""
     if signals is not None:
         return SignalQuery(signals=parse_refs(signals, SignalRef, "signals"))
-    if len(search) > SEARCH_CHARS_MAX:
-        raise Refused(f"cannot search for more than {SEARCH_CHARS_MAX} characters")
+    Search(search)
     if limit is not None and not (limit.isdecimal() and len(limit) < 10):
         raise Refused(f"cannot use limit={limit[:80]!r}: expected a non-negative integer")
     return SignalQuery(search, FOUND if limit is None else min(int(limit), FOUND_MAX))

@@ -12,6 +12,7 @@ from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from headworks.errors import Refused
+from headworks.model.search import Search, searchable
 from headworks.model.supervision.resource_limits import CgroupUsage, ResourceLimits
 from headworks.names import on_node, short, short_names
 
@@ -127,7 +128,7 @@ ORDERS: dict[str, Callable[[UnitShape], Any]] = {
 class UnitQuery(Struct, frozen=True):
     """Selects and orders units.
 
-    `filter` is a substring of the name, state, reason or description. A leading `-` reverses `sort`.
+    `filter` has search terms for the name, state, reason or description. A leading `-` reverses `sort`.
     """
 
     filter: str = ""
@@ -135,7 +136,8 @@ class UnitQuery(Struct, frozen=True):
     sort: str = "name"
 
     def check(self) -> None:
-        """Raise Refused for an unknown value of `show` or `sort`."""
+        """Raise Refused for an unknown value of `show` or `sort`, or too long a filter."""
+        unit_search(self.filter)
         if self.show not in KINDS:
             raise Refused(f"cannot use show={self.show[:100]!r}", hint=f"use one of {', '.join(KINDS)}")
         if self.sort.removeprefix("-") not in ORDERS:
@@ -143,6 +145,17 @@ class UnitQuery(Struct, frozen=True):
                 f"cannot use sort={self.sort[:100]!r}",
                 hint=f"use one of {', '.join(ORDERS)}; prefix it with - to reverse the order",
             )
+
+
+def unit_search(text: str) -> Search:
+    """A search of the displayed names of units, which omit the app `main`."""
+    return Search(short_names(text.strip()))
+
+
+def search_units(text: str, names: Iterable[str]) -> list[str]:
+    """The units or instances whose displayed names match."""
+    search = unit_search(text)
+    return [name for name in names if search.finds(short(name))]
 
 
 class ListedUnit:
@@ -155,7 +168,7 @@ class ListedUnit:
 
     @cached_property
     def text(self) -> str:
-        """The lowercase text that filters search."""
+        """The line that filters search."""
         unit = self.unit
         parts = (
             self.name,
@@ -167,7 +180,7 @@ class ListedUnit:
             unit.update and f"update {unit.update}: {unit.update_reason}",
             unit.description,
         )
-        return short_names(" ".join(part for part in parts if part)).lower()
+        return searchable([short_names(" ".join(part for part in parts if part))])
 
 
 def count(units: Iterable[ListedUnit]) -> dict[str, int]:
@@ -186,8 +199,8 @@ def select[Listed: ListedUnit](
 
     `ranks` caches each unit's sort key. Reusing it keeps the order stable while values change.
     """
-    needle = short(query.filter.strip().lower())
-    matching = [entry for entry in units if needle in entry.text] if needle else list(units)
+    search = unit_search(query.filter)
+    matching = [entry for entry in units if search.matches(entry.text)] if search else list(units)
     shown = [entry for entry in matching if query.show in entry.kinds]
     shown.sort(key=lambda entry: ORDERS["name"](entry.unit))
     ranks, rank = {} if ranks is None else ranks, ORDERS[query.sort.removeprefix("-")]

@@ -25,6 +25,7 @@ class SilenceShape(msgspec.Struct, frozen=True):
     node: str
     state: SilenceState
     labels: tuple[str, ...] = ()
+    ended_by: str = ""
 
 
 class AlarmReading(msgspec.Struct, frozen=True):
@@ -116,7 +117,7 @@ def silence_shape(silence: Silence, now: float) -> SilenceShape:
     """Convert a silence."""
     return SilenceShape(
         silence.id, silence.pattern, silence.exact, silence.from_at, silence.ended_at or silence.until_at,
-        silence.by, silence.note, silence.node, silence.state_at(now), silence.labels,
+        silence.by, silence.note, silence.node, silence.state_at(now), silence.labels, silence.ended_by,
     )  # fmt: skip
 
 

@@ -12,6 +12,7 @@ from headworks.config.differences.masking import masked
 from headworks.foundation.redact import MARK, Redactor
 from headworks.model.changes import SUCCESSES, ChangeRecord, GitRevision, SettingChange
 from headworks.model.events import HistoryEvent
+from headworks.model.search import fold
 from headworks.names import short
 
 SETTINGS_MAX = 1000
@@ -102,8 +103,8 @@ def without_variables(data: dict[str, Any]) -> dict[str, Any]:
 
 def is_by(event: HistoryEvent, people: Collection[str]) -> bool:
     """Whether one of these people made a change. `ann` also matches `ann (console)`."""
-    by = event.data["by"]
-    return by in people or by.removesuffix(" (console)") in people
+    by = fold(event.data["by"])
+    return any(person in (by, by.removesuffix(" (console)")) for person in map(fold, people))
 
 
 def concerns(event: HistoryEvent, patterns: Collection[str]) -> bool:
@@ -116,6 +117,6 @@ def concerns(event: HistoryEvent, patterns: Collection[str]) -> bool:
         names |= {subject, local, *local.split("/", 1)}
     return any(
         name == pattern or name.startswith(f"{pattern}.") or fnmatchcase(name, pattern)
-        for pattern in patterns
-        for name in names
+        for pattern in map(fold, patterns)
+        for name in map(fold, names)
     )

@@ -1,7 +1,8 @@
 // `#/alerts/ID`: one alert, as linked from its notifications. Acknowledging it takes one tap.
 
 import { seriesOf } from "../alarm_trends.js";
-import { acknowledge, endSilence, retire, silence } from "../alert_actions.js";
+import { acknowledge, retire } from "../alert_actions.js";
+import { endSilence, silence } from "../silence_dialog.js";
 import { lastOutput } from "../alert_row.js";
 import { currentValue, episodeLink, handling, remedy, severityBadge, splitText } from "../alerts.js";
 import { loadAlerts, withoutNode } from "../connection.js";

@@ -1,12 +1,13 @@
 // The episodes of any period, and the most frequent alerts on a time axis.
 
+import { shellLine } from "../actions.js";
 import { alertTabs } from "../alerts.js";
 import { now } from "../connection.js";
 import { saveCsv } from "../csv.js";
 import { episodeList, LANES_MAX, lanes } from "../episodes.js";
 import { report } from "../notices.js";
 import { chips, command, count, h, head, many, nothing, pager, panel, searchField, short, when } from "../parts.js";
-import { timeField } from "../times.js";
+import { timeField, timeWord } from "../times.js";
 import { escapeGlob } from "../trends/state.js";
 
 /** @type {Record<string, string>} */
@@ -31,7 +32,6 @@ function periodOf(query) {
 }
 
 /**
- * Words such as `line=2` select labels, and the rest of the search is part of a device or an ID.
  * @param {Record<string, string>} query
  * @param {Period} period
  */
@@ -39,12 +39,23 @@ function filtersOf({ filter = "", about, severity }, { choice, since, until }) {
   const filters = new URLSearchParams({ since: String(since) });
   if (choice === "between") filters.set("until", String(until));
   if (severity === "critical") filters.set("severity", severity);
-  const words = filter.split(" ");
-  const labels = words.filter((word) => /^[\w.-]+!?=[^=]+$/.test(word));
-  for (const label of labels) filters.append("label", label);
-  const text = words.filter((word) => !labels.includes(word)).join(" ");
-  if (about || text) filters.set("pattern", about ? escapeGlob(about) : `*${escapeGlob(text)}*`);
+  if (about) filters.set("pattern", escapeGlob(about));
+  else if (filter) filters.set("search", filter);
   return filters;
+}
+
+/** @param {URLSearchParams} filters */
+function commandOf(filters) {
+  const { pattern, search, severity, since, until } = Object.fromEntries(filters);
+  const terms = [severity, search].filter(Boolean).join(" ");
+  const line = shellLine([
+    "hw",
+    "alert",
+    "history",
+    ...(pattern ? [pattern] : []),
+    ...(terms ? ["--search", terms] : []),
+  ]);
+  return `${line} --since ${timeWord(Number(since))}${until ? ` --until ${timeWord(Number(until))}` : ""}`;
 }
 
 /**
@@ -112,7 +123,9 @@ export async function page(view) {
     controls(view, period),
     lost && h("p", { class: "warn" }, `The latest episodes of these nodes may be missing: ${lost}.`),
   ].filter(Boolean);
-  if (!total) return [...top, h("section", { class: "panel" }, nothing("No alerts in this period."))];
+  const isFiltered = ["search", "pattern", "severity"].some((name) => filters.has(name));
+  const absence = `No ${isFiltered ? "matching " : ""}alerts in this period.`;
+  if (!total) return [...top, h("section", { class: "panel" }, nothing(absence))];
   const linkOf = (/** @type {{ about: string }} */ { about }) =>
     `#/history?${new URLSearchParams({ ...view.query, about, filter: "", offset: "" })}`;
   const omissions = [
@@ -120,7 +133,7 @@ export async function page(view) {
     total > DRAWN && `Bars show the newest ${count(DRAWN)} episodes.`,
   ].filter(Boolean);
   const partial = omissions.length > 0 && h("span", { class: "soft small" }, omissions.join(" "));
-  const tools = h("div", { class: "tools" }, command("hw alert history"), exportButton(view, filters));
+  const tools = h("div", { class: "tools" }, command(commandOf(filters)), exportButton(view, filters));
   return [
     ...top,
     panel("Most frequent", partial, lanes(ranking, episodes, period, linkOf)),

@@ -1,12 +1,11 @@
 // The change history, as a view of the Events page: who changed what, with each plan.
 
+import { shellLine } from "../actions.js";
 import { command, h, head, many, nothing, time } from "../parts.js";
 
 const FIRST = 100;
 const MOST = 10_000; // per response
-const FILTERS = { by: "Person or grant", subject: "Unit, app, topic, secret or setting" };
 
-const quoted = (word) => (/^[\w./@:-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
 const settingText = ({ key, old, new: value }) => `${key}: ${old ?? "(none)"} → ${value ?? "(none)"}${old === value ? " (changed)" : ""}`;
 
 function planOf({ plan = [], omitted = 0 }) {
@@ -27,19 +26,17 @@ function entry({ at, kind, text, node, data }) {
     ...(planOf(data) || []));
 }
 
-export async function changeHistory(view, choice) {
-  const inputs = Object.entries(FILTERS).map(([name, label]) => view.keep(name, () => h("input", { type: "search", value: view.query[name] ?? "", placeholder: label, "aria-label": label,
-    oninput: (event) => { view.set({ [name]: event.currentTarget.value.trim() }); view.draw(); } })));
-  const filters = Object.keys(FILTERS).filter((name) => view.query[name]).map((name) => [name, view.query[name]]);
+export async function changeHistory(view, tools) {
+  const search = view.query.filter ?? "";
   const limit = view.changesLimit ?? FIRST;
-  const query = new URLSearchParams([["changes", 1], ["limit", limit], ...filters]);
+  const query = new URLSearchParams({ changes: 1, limit, search });
   const { events, unreachable = [] } = await view.get(`v1/events?${query}`);
   const entries = events.map((event) => view.keep(`change ${event.seq} ${event.node}`, () => entry(event))).reverse(); // kept, so that a plan stays open
   return [
-    head("Events", "", command(`hw events --changes${filters.map(([name, value]) => ` --${name} ${quoted(value)}`).join("")}`)),
-    h("div", { class: "tools" }, ...inputs, choice),
+    head("Events", "", command(shellLine(["hw", "events", "--changes", ...(search ? ["--search", search] : [])]))),
+    h("div", { class: "tools" }, tools),
     unreachable.length > 0 && h("p", { class: "bad" }, `Changes made on ${unreachable.map((entry) => entry.node).join(", ")} are missing: not responding.`),
-    h("section", { class: "panel" }, entries.length ? h("ul", { class: "change-history", "aria-label": "Changes" }, ...entries) : nothing(filters.length ? "No matches." : "No changes yet.")),
-    events.length >= limit && limit < MOST && h("div", {}, h("button", { type: "button", onclick: () => { view.changesLimit = limit * 4; view.draw(); } }, "Load older changes")),
+    h("section", { class: "panel" }, entries.length ? h("ul", { class: "change-history", "aria-label": "Changes" }, ...entries) : nothing(search ? "No matches." : "No changes yet.")),
+    events.length >= limit && limit < MOST && h("div", {}, h("button", { type: "button", onclick: () => { view.changesLimit = limit * 4; view.draw(); } }, `Load older changes (${entries.length} loaded)`)),
   ];
 }

@@ -1,7 +1,8 @@
 // The history of events and requests.
 
+import { shellLine } from "../actions.js";
 import { known, loadNames, now } from "../connection.js";
-import { capital, chips, command, count, eventText, h, head, isRequest, linkTo, many, marked, nothing, say, short, span, time } from "../parts.js";
+import { capital, chips, command, count, eventText, h, head, isRequest, linkTo, many, marked, nothing, say, searchField, short, span, time } from "../parts.js";
 import { changeHistory } from "./changes.js";
 import { Table } from "../table.js";
 
@@ -39,14 +40,15 @@ function table(view, label, columns, keyOf, under) {
 }
 
 async function load(view, shown) {
-  const limit = view.limit ?? FIRST;
+  const limit = view.limit ?? FIRST, search = view.query.filter ?? "";
   if (shown === "requests") {
-    const { requests } = await view.get("v1/requests?all=1");
-    return [requests, `hw requests --all`, false];
+    const { requests } = await view.get(`v1/requests?${new URLSearchParams({ all: 1, search })}`);
+    return { rows: requests, line: "hw requests --all" };
   }
-  const kinds = (KINDS[shown] ?? []).map((kind) => `&kind=${kind}`).join("");
-  const { events } = await view.get(`v1/events?limit=${limit}${kinds}`);
-  return [events, `hw events${(KINDS[shown] ?? []).map((kind) => ` --kind ${kind}`).join("")}`, events.length >= limit && limit < MOST];
+  const kinds = KINDS[shown] ?? [];
+  const { events, more } = await view.get(`v1/events?${new URLSearchParams([["limit", limit], ["search", search], ...kinds.map((kind) => ["kind", kind])])}`);
+  const line = shellLine(["hw", "events", ...kinds.flatMap((kind) => ["--kind", kind]), ...(search ? ["--search", search] : [])]);
+  return { rows: events, line, hasOlder: events.length >= limit && limit < MOST, isPartial: more };
 }
 
 export async function page(view) {
@@ -54,21 +56,18 @@ export async function page(view) {
   const words = () => view.query.filter ?? "";
   const shown = SHOWN[view.query.show] ? view.query.show : "all";
   const choice = chips("Show", SHOWN, shown, (show) => { view.set({ show: show === "all" ? "" : show }); view.draw(); });
-  if (shown === "history") return changeHistory(view, choice);
-  const search = view.keep("search", () => h("input", { type: "search", value: words(), placeholder: "Unit, user or text", "aria-label": "Filter events",
-    oninput: (event) => { view.set({ filter: event.currentTarget.value }); view.draw(); } }));
+  const search = searchField(view, "Filter events", "Unit, user or text");
+  if (shown === "history") return changeHistory(view, [search, choice]);
   const list = shown === "requests"
     ? view.keep("requests", () => table(view, "Requests", REQUEST_COLUMNS(words), (request) => request.id, (request) => `${request.by}: ${result(request)}`))
     : view.keep("events", () => table(view, "Events", EVENT_COLUMNS(words), (event) => `${String(event.seq).padStart(12, "0")}${event.node ?? ""}`, eventText));
-  const [[rows, line, more]] = await Promise.all([load(view, shown), loadNames()]);
-  const word = words().trim().toLowerCase();
-  const matching = rows.filter((row) => !word || [row.about, row.kind, row.text, row.by, row.verb, row.result, ...(row.targets ?? [])].some((text) => text?.toLowerCase().includes(word)));
-  list.show(matching);
-  if (word) say(many(matching.length, "line"));
+  const [{ rows, line, hasOlder, isPartial }] = await Promise.all([load(view, shown), loadNames()]);
+  list.show(rows);
+  if (words()) say(many(rows.length, "line"));
   return [
-    head("Events", "", command(line)),
+    head("Events", isPartial ? "Only the recent history was searched. Older matches may exist." : "", command(line)),
     h("div", { class: "tools" }, search, choice),
-    matching.length ? list.node : h("section", { class: "panel" }, nothing(word ? "No matches." : "No events yet.", word && `Searched the latest ${many(rows.length, "entry", "entries")}.`)),
-    more && h("div", {}, h("button", { type: "button", onclick: () => { view.limit = (view.limit ?? FIRST) * 4; view.draw(); } }, `Load older events (${count(rows.length)} loaded)`)),
+    rows.length ? list.node : h("section", { class: "panel" }, nothing(words() || shown !== "all" ? "No matches." : "No events yet.")),
+    hasOlder && h("div", {}, h("button", { type: "button", onclick: () => { view.limit = (view.limit ?? FIRST) * 4; view.draw(); } }, `Load older events (${count(rows.length)} loaded)`)),
   ];
 }

@@ -68,7 +68,7 @@ function tools(view, seen) {
     timer = setTimeout(() => { seen.turn++; if (view.query.find || view.query.kind) search(view, seen); view.draw(); }, TYPING_MS);
   };
   view.leave(() => { clearTimeout(timer); seen.turn++; });
-  const field = (query, label, placeholder) => h("input", { type: "search", value: view.query[query] ?? "", placeholder, "aria-label": label, oninput: (event) => again({ [query]: event.currentTarget.value }) });
+  const field = (query, label, placeholder) => h("input", { type: "search", value: view.query[query] ?? "", maxlength: 200, placeholder, "aria-label": label, oninput: (event) => again({ [query]: event.currentTarget.value }) });
   return [field("find", "Search all output", "Search"), field("filter", "Filter by unit name", "Unit"),
     h("select", { "aria-label": "Output filter", onchange: (event) => again({ kind: event.currentTarget.value }) }, Object.entries(KINDS).map(([value, text]) => h("option", { value, selected: value === (view.query.kind ?? "") }, text)))];
 }
@@ -93,15 +93,14 @@ export async function page(view) {
   const bar = view.keep("tools", () => h("div", { class: "tools" }, tools(view, seen)));
   view.refresh({ every_s: 5 });
   const { find = "", kind = "", filter = "" } = view.query;
-  const options = `${kind === "stderr" ? " --stderr" : kind && ` --level ${kind}`}${find && ` -g ${quoted(find)}`}`;
+  const options = `${kind === "stderr" ? " --stderr" : kind && ` --level ${kind}`}${find && ` --find ${quoted(find)}`}${filter && ` --filter ${quoted(filter)}`}`;
   const title = head("Logs", "", command(`hw logs${options}`));
   if (find || kind) {
     if (!seen.found) search(view, seen);
     return [title, bar, hits(seen, view.query)];
   }
   seen.found = null;
-  const { lines } = await view.get(`v1/logs?tail=${NEWEST}`);
-  const shown = lines.filter((line) => short(instanceOf(line.run)).toLowerCase().includes(filter.toLowerCase()));
-  return [title, bar, h("section", { class: "panel" }, h("header", {}, h("h2", {}, "Recent output")), shown.length
-    ? h("div", { class: "tail" }, h("div", { class: "lines wrap" }, shown.map((line) => row(instanceOf(line.run), line, "", true)))) : nothing("No output yet."))];
+  const { lines } = await view.get(`v1/logs?${new URLSearchParams({ tail: NEWEST, filter })}`);
+  return [title, bar, h("section", { class: "panel" }, h("header", {}, h("h2", {}, "Recent output"), lines.length >= NEWEST && h("span", { class: "soft small" }, `The newest ${NEWEST} lines. A search covers all stored output.`)), lines.length
+    ? h("div", { class: "tail" }, h("div", { class: "lines wrap" }, lines.map((line) => row(instanceOf(line.run), line, "", true)))) : nothing(filter ? "No matching unit has output." : "No output yet."))];
 }

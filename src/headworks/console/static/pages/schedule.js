@@ -1,7 +1,7 @@
 // Past, skipped and upcoming runs, with one row for each unit on a common time axis.
 
 import { exactly, now } from "../connection.js";
-import { chips, command, count, h, head, linkTo, many, nothing, panel, short, span, time, when, zone } from "../parts.js";
+import { chips, command, count, h, head, linkTo, many, nothing, panel, searchField, short, span, time, when, zone } from "../parts.js";
 import { about, pauseAll, pauseOf, pauseOfAll } from "../pauses.js";
 
 const RANGES = { 1: "± 1 h", 3: "± 3 h", 12: "± 12 h", 24: "± 24 h" };
@@ -98,11 +98,9 @@ export async function page(view) {
   const word = view.query.filter ?? "";
   const schedule = await view.get(`v1/schedule?since=${now() - hours * 3600}&until=${now() + hours * 3600}&filter=${encodeURIComponent(word)}`);
   const readout = view.keep("readout", () => h("p", { class: "small soft", role: "status" }, HINT));
-  const search = view.keep("search", () => h("input", { type: "search", value: word, placeholder: "Name", "aria-label": "Filter units",
-    oninput: (event) => { view.set({ filter: event.currentTarget.value.trim() }); view.soon(); } }));
-  const tools = [pauseAll(), search, chips("Time range", RANGES, String(hours), (range) => { view.set({ range }); view.draw(); })];
+  const tools = [pauseAll(), searchField(view, "Filter units", "Name"), chips("Time range", RANGES, String(hours), (range) => { view.set({ range }); view.draw(); })];
   if (!schedule.units.length) {
-    return [head("Schedule", "", ...(word ? tools : [])), h("section", { class: "panel" }, word ? nothing(`No scheduled unit has '${word}' in its name.`)
+    return [head("Schedule", "", ...(word ? tools : [])), h("section", { class: "panel" }, word ? nothing(`No scheduled unit matches '${word}'.`)
       : nothing("No schedules.", "Give a task a trigger, such as {every: 10m} or {cron: \"0 6 * * *\"}.", "hw explain trigger"))];
   }
   const ticks = [];

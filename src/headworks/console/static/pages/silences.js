@@ -1,8 +1,8 @@
 // Active and planned silences.
 
-import { endSilence, silence } from "../alert_actions.js";
 import { alertTabs, incomplete } from "../alerts.js";
-import { badge, h, head, nothing, panel, short, time } from "../parts.js";
+import { badge, h, head, nothing, panel, searchField, short, time } from "../parts.js";
+import { endSilence, silence } from "../silence_dialog.js";
 
 const row = (entry, done) => h("article", { class: "alert", "data-key": entry.id },
   h("div", { class: "what" }, h("b", {}, short(entry.pattern)),
@@ -11,7 +11,9 @@ const row = (entry, done) => h("article", { class: "alert", "data-key": entry.id
 
 export async function page(view) {
   view.refresh({ every_s: 5 });
-  const response = await view.get("v1/silences"), done = () => view.draw();
+  const search = view.query.filter ?? "";
+  const response = await view.get(`v1/silences?${new URLSearchParams({ search })}`), done = () => view.draw();
   return [head("Silences", "Silenced alerts stay visible, but notify nobody.", alertTabs("silences")), incomplete(response),
-    panel("Active and planned", silence({}, done), response.silences.length ? response.silences.map((entry) => row(entry, done)) : nothing("No silences.", ["Add one before planned maintenance. To silence a whole line or site, filter the ", h("a", { href: "#/devices" }, "devices"), " by its label."]))];
+    panel("Active and planned", h("div", { class: "tools" }, searchField(view, "Search silences", "Search"), silence({}, done)),
+      response.silences.length ? response.silences.map((entry) => row(entry, done)) : search ? nothing("No matching silences.") : nothing("No silences.", ["Add one before planned maintenance. To silence a whole line or site, filter the ", h("a", { href: "#/devices" }, "devices"), " by its label."]))];
 }

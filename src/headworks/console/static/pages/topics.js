@@ -176,7 +176,7 @@ async function topicPage(view, name) {
       : nothing("No group reads this topic."), others(topic, READERS_MAX)),
     panel("Records", h("div", { class: "tools" }, h("span", { class: "soft small" }, followed(seen, filtered)), switcher, command(equivalent(name, view.query))), seen.fault ? h("div", { role: "alert" }, nothing(seen.fault.message, seen.fault.hint)) : rows.length
       ? h("div", { class: "wide" }, h("table", { class: "small records", "aria-label": "Records" }, h("thead", {}, h("tr", {}, h("th", { class: "n off" }, "Partition"), h("th", { class: "n off" }, "Offset"), h("th", {}, "Time"), h("th", {}, "Key"), h("th", {}, "Value"))), h("tbody", {}, rows)))
-      : nothing(seen.left ? "No matches yet." : "No records.", seen.left ? "" : filtered ? "No records match these filters." : "Nothing has been written yet."),
+      : nothing(seen.left ? "No matches yet." : "No records.", seen.left ? "" : filtered ? "No records match these filters." : Number(view.query.from) ? "There are none in this period." : view.query.partition ? "There are none in this partition." : "None are stored."),
     seen.left > 0 && !seen.following && h("footer", { class: "head" }, h("span", { class: "soft small" }, filtered ? `${count(seen.left)} records have not been searched yet.` : `${count(seen.left)} more`), h("button", { type: "button", disabled: Boolean(seen.continues), onclick: more }, filtered ? "Continue search" : "Show more"))),
   ];
 }

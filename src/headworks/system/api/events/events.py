@@ -1,10 +1,11 @@
 """Events: the platform's history, for `hw events`."""
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from operator import attrgetter
 from typing import Any
+from urllib.parse import unquote
 
 import msgspec
 from msgspec import UNSET, UnsetType
@@ -16,12 +17,14 @@ from headworks.host.output.files import was_unit
 from headworks.model.cluster.alert_copies import AlertCopies
 from headworks.model.cluster.merged_response import MergedResponse, int_parameter
 from headworks.model.events import HistoryEvent
+from headworks.model.search import Search
 from headworks.roles import includes
 from headworks.system.api.access.caller import grant_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.events.changes import catch_up
 from headworks.system.api.long_poll import long_poll
+from headworks.system.api.redacted import redactor_for
 from headworks.system.api.request_body import is_set, number
 from headworks.system.changes.entries import concerns, is_by, without_variables
 from headworks.system.journals.event_history import HistoryEntry
@@ -85,7 +88,7 @@ def _without_copies(events: Iterable[EventShape]) -> list[EventShape]:
     "GET",
     "/v1/events",
     role="viewer",
-    query=("about*", "kind*", "app", "changes", "by*", "subject*"),
+    query=("about*", "kind*", "app", "changes", "by*", "subject*", "search", "redacted"),
     numbers=("after", "limit", "since", "wait"),
     anywhere=True,
 )
@@ -106,6 +109,7 @@ async def events(context: ApiContext, http: Http) -> Events:
     subjects |= {release.app for release in context.controller.state.releases.values()} & set(query.getlist("about"))
 
     app = query.get("app")
+    is_found = await _search_filter(context, http)
 
     def wanted(note: HistoryEvent) -> bool:
         return (
@@ -113,6 +117,7 @@ async def events(context: ApiContext, http: Http) -> Events:
             and note.at >= since
             and (not app or app in (note.about.partition("/")[0], note.data.get("app")))
             and (not subjects or (any(name in note.about for name in subjects) and _matches_subjects(note, subjects)))
+            and is_found(note)
         )
 
     await context.history.wait_until_readable()
@@ -138,6 +143,7 @@ async def _changes(context: ApiContext, http: Http) -> Events:
     limit, since = int(number(http, "limit", LIMIT, CHANGES_MAX)), number(http, "since", 0, float("inf"))
     kinds, people, subjects = (query.getlist(name) for name in ("kind", "by", "subject"))
     after = int(number(http, "after", 0, 2**62)) if "after" in query else None
+    is_found = await _search_filter(context, http)
 
     def wanted(event: HistoryEvent) -> bool:
         return (
@@ -146,6 +152,7 @@ async def _changes(context: ApiContext, http: Http) -> Events:
             and query.get("app") in (None, event.data.get("app", ""))
             and (not people or is_by(event, people))
             and (not subjects or concerns(event, subjects))
+            and is_found(event)
         )
 
     def read() -> Events:
@@ -162,6 +169,24 @@ async def _changes(context: ApiContext, http: Http) -> Events:
     await catch_up(context)
     poll = partial(asyncio.to_thread, read)
     return await long_poll(context, http, lambda: context.changes.grew, poll, lambda response: response.events)
+
+
+async def _search_filter(context: ApiContext, http: Http) -> Callable[[HistoryEvent], bool]:
+    """The values in a plan are not searched, since some roles may not see them."""
+    search = Search(http.query_params.get("search", ""))
+    if not search:
+        return lambda _: True
+    redactor = await redactor_for(context, http)
+
+    def is_found(event: HistoryEvent) -> bool:
+        data = event.data
+        texts = [event.kind, unquote(event.about), event.text, *data.get("subjects", ())]
+        texts += [data.get(name) or "" for name in ("by", "app", "outcome", "error")]
+        texts += [setting[name] for setting in data.get("plan", ()) for name in ("subject", "key")]
+        text = "\t".join(map(str, texts))
+        return search.finds(redactor.known(text) if redactor else text)
+
+    return is_found
 
 
 def visible_to(http: Http, response: Any) -> Any:

@@ -16,6 +16,7 @@ from headworks.host.output.pages import PART_LINES_MAX, LogLine, LogPart, LogRan
 from headworks.host.output.reader import LogQuery, ReadBudget, read_logs
 from headworks.host.output.removed_units import resolve_with_removed
 from headworks.model.cluster.merged_response import MergedResponse, int_parameter
+from headworks.model.supervision.unit_list import search_units
 from headworks.names import instance_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
@@ -55,17 +56,21 @@ class LogLines(MergedResponse, frozen=True):
     "GET",
     "/v1/logs",
     role="viewer",
-    query=("name*", "grep", "stream", "run", "previous", "redacted"),
+    query=("name*", "filter", "grep", "stream", "run", "previous", "redacted"),
     numbers=("tail", "since", "until"),
     anywhere=True,
 )
 async def logs(context: ApiContext, http: Http) -> LogLines:
     """Read unit logs.
 
-    The newest `tail` lines, or the first ones since an instant.
+    The newest `tail` lines, or the first ones since an instant. `filter` has search terms for the instance name.
     """
     query = http.query_params
     instances = resolve_with_removed(context.home, query.getlist("name"), context.controller.state.instances)
+    if terms := query.get("filter"):
+        instances = tuple(search_units(terms, instances or context.controller.state.instances))
+        if not instances:
+            return LogLines([])
     try:
         grep = re.compile(query["grep"].encode()) if "grep" in query else None
     except re.error as error:
@@ -94,8 +99,8 @@ async def logs(context: ApiContext, http: Http) -> LogLines:
 async def log_part(context: ApiContext, http: Http) -> LogPart:
     """Read a page of an instance's log: the latest lines, or those `before` or `after` an offset.
 
-    `since` selects the first lines from a time, `find` matches a substring regardless of case, and `level` sets the
-    minimum severity.
+    `since` selects the first lines from a time, `find` matches a substring regardless of case and accents, and `level`
+    sets the minimum severity.
     """
     query, home = http.query_params, Path(context.home)
     name = resolve_with_removed(home, [http.path_params["name"]], context.controller.state.instances)[0]

@@ -94,7 +94,7 @@ async def _last_seen(
     last_seen, chosen = context.unit_data.last_seen, _filter_of(http)
     last_seen.retain(context.nodes.peers.managed)
     for node, response in responses.items():
-        is_complete = len(response.devices) == response.total and not (chosen.state or chosen.only_bad)
+        is_complete = len(response.devices) == response.total and not (chosen.state or chosen.only_bad or chosen.search)
         last_seen.record(node, response.devices, chosen if is_complete else None)
     await context.station_devices.update_readings(unreachable)
     stand_ins = {}

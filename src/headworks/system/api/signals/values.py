@@ -12,43 +12,72 @@ Read next: `headworks/values/` (the engine), `system/api/data/channel.py` (high-
 """
 
 import asyncio
+from bisect import bisect_right
 from collections.abc import AsyncIterator
+from itertools import batched
 
 import msgspec
 from starlette.responses import StreamingResponse
 
 from headworks.errors import Unavailable
+from headworks.model.search import Search, searchable
+from headworks.model.signals.devices import STATES
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import caller_of, content, is_for_units, number, unit_of
 from headworks.system.api.signals.given_values import Given, parse_named
 from headworks.system.unit_data.unit_data import UnitData
 from headworks.values import Scalar, SetResult, Value
+from headworks.values.types import matcher
 
 RESPONSE_VALUES_MAX = 10_000
 BODY_BYTES_MAX = 8 << 20
 KEEP_ALIVE_S = 15.0
 WATCHES_MAX = 200
+RATED_MAX = 500  # values whose state a search computes before it yields to the loop
 
 
 class Values(msgspec.Struct, frozen=True):
-    """Response of GET /v1/values."""
+    """Response of GET /v1/values. With `search`, `total` counts all matches."""
 
     values: list[Value]
+    total: int | msgspec.UnsetType = msgspec.UNSET
     schema: str = "hw.values/1"
 
 
-@endpoint("GET", "/v1/values", role="viewer", query=("name*", "after"), numbers=("limit",))
+@endpoint("GET", "/v1/values", role="viewer", query=("name*", "search", "after"), numbers=("limit",))
 @endpoint("GET", "/v1/self/values", query=("name*", "after"), numbers=("limit",))
 async def values(context: ApiContext, http: Http) -> Values:
     """Get the latest readings.
 
-    Returns the values whose names match `name`, starting after `after`.
+    Returns the values whose names match `name`, starting after `after`. `search` has terms for the name and state.
     """
     query = http.query_params
     limit = int(number(http, "limit", 1000, RESPONSE_VALUES_MAX))
+    if "search" in query:
+        names = await _search(context.unit_data, Search(query["search"]), query.getlist("name"))
+        start = bisect_right(names, query.get("after", ""))
+        listed = await context.unit_data.values.get(names[start : start + limit])
+        return Values(context.unit_data.devices.with_states(listed), len(names))
     listed = await context.unit_data.values.list(query.getlist("name"), after=query.get("after", ""), limit=limit)
     return Values(context.unit_data.devices.with_states(listed))
+
+
+async def _search(unit_data: UnitData, search: Search, patterns: list[str]) -> list[str]:
+    """The matching names in order."""
+    names = await unit_data.values.names()
+    states = dict[str, str]()
+    for batch in batched(names if search.mentions(*STATES, "uncertain") else (), RATED_MAX, strict=False):
+        for value in unit_data.devices.with_states(await unit_data.values.get(batch)):
+            states[value.name] = value.state if value.state in ("stale", "disconnected") else value.quality
+        await asyncio.sleep(0)
+
+    def select() -> list[str]:
+        named = sorted(filter(matcher(patterns), names))
+        lines = [searchable((name, states.get(name, ""))) for name in named]
+        return [named[index] for index in search.select(lines)]
+
+    return await asyncio.to_thread(select)
 
 
 @endpoint("PUT", "/v1/values", role="admin", body=dict[str, Scalar | Given])

@@ -10,6 +10,7 @@ import msgspec
 
 from headworks.errors import Conflict, Refused
 from headworks.model.events import HistoryEvent
+from headworks.model.search import Search
 from headworks.names import short
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
@@ -79,7 +80,7 @@ class GroupPage(msgspec.Struct, frozen=True):
 async def listed(context: ApiContext, http: Http) -> GroupPage:
     """List consumer groups and their lag, with pagination.
 
-    `filter` matches a substring of the name. `sort=lag` lists the largest lag first, which requires the offsets of all
+    `filter` has search terms for the name. `sort=lag` lists the largest lag first, which requires the offsets of all
     matching groups instead of one page.
     """
     filter_text, by_lag = http.query_params.get("filter", ""), http.query_params.get("sort") == "lag"
@@ -91,8 +92,8 @@ async def listed(context: ApiContext, http: Http) -> GroupPage:
 
 
 def page_of_groups(client: KafkaClient, filter_text: str, part: slice, *, by_lag: bool) -> GroupPage:
-    """Return the slice `part` of the groups whose names contain `filter_text`."""
-    names = [name for name in group_offsets.readers(client) if filter_text in name]
+    """Return the slice `part` of the groups whose names match `filter_text`."""
+    names = list(filter(Search(filter_text).finds, group_offsets.readers(client)))
     behind: dict[str, dict[str, int]] = {name: {} for name in (names if by_lag else names[part])}
     for lag in group_offsets.lags(client, behind):
         behind[lag.group][lag.topic] = behind[lag.group].get(lag.topic, 0) + lag.records

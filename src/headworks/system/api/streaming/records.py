@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from starlette.responses import Response
 
 from headworks.errors import NotFound, Refused, Unavailable
+from headworks.model import search as terms
 from headworks.records.record_fields import decoding_fault, record_filter, redacted_record
 from headworks.streams.broker.journal_topics import is_reserved
 from headworks.system.api.context import ApiContext
@@ -130,17 +131,18 @@ _group_topics = GroupTopics()
 async def uses(context: ApiContext, http: Http) -> TopicUses:
     """List topics with their size, write rate and consumer lag.
 
-    `filter` matches a substring of the name, `all=1` includes the platform's journals, and `sort=lag` sorts by
+    `filter` has search terms for the name, `all=1` includes the platform's journals, and `sort=lag` sorts by
     descending lag instead of by name.
     """
-    filter_text, specs = http.query_params.get("filter", ""), context.topics.specs
+    search = terms.Search(http.query_params.get("filter", ""))
+    specs = context.topics.specs
     if context.broker.state == "off" and not specs:
         return TopicUses([], 0)
     faults, by_lag = await asyncio.to_thread(context.topics.faults_now), http.query_params.get("sort") == "lag"
     shows_all = is_set(http, "all")
 
     def is_wanted(name: str) -> bool:
-        return filter_text in name and not name.startswith("__") and (shows_all or not is_reserved(name))
+        return search.finds(name) and not name.startswith("__") and (shows_all or not is_reserved(name))
 
     existing, count = await with_client(context, lambda client: _uses(client, is_wanted, by_lag=by_lag))
     state = context.controller.state

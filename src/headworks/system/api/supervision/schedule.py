@@ -16,7 +16,8 @@ from headworks.model.events import HistoryEvent
 from headworks.model.scheduling.triggers import Manual, OnStart
 from headworks.model.specs import UnitSpec
 from headworks.model.state import State
-from headworks.names import unit_of
+from headworks.model.supervision.unit_list import unit_search
+from headworks.names import short, unit_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import number
@@ -91,7 +92,7 @@ class Schedule(MergedResponse, frozen=True):
 async def schedule(context: ApiContext, http: Http) -> Schedule:
     """List the past, skipped and upcoming runs of each unit that has a trigger.
 
-    `since` and `until` default to three hours before and after now. `filter` matches a substring of the name.
+    `since` and `until` default to three hours before and after now. `filter` has search terms for the name.
     """
     snapshot = await context.snapshot()
     now = snapshot.now.wall
@@ -100,8 +101,8 @@ async def schedule(context: ApiContext, http: Http) -> Schedule:
     )
     if not 0 < until - since <= RANGE_S_MAX:
         raise Refused("cannot show the schedule: the range must start before it ends and span at most 7 days")
-    filter_text = http.query_params.get("filter", "")
-    specs = [spec for spec in scheduled_units(snapshot.state) if filter_text in spec.full_name]
+    search = unit_search(http.query_params.get("filter", ""))
+    specs = [spec for spec in scheduled_units(snapshot.state) if search.finds(short(spec.full_name))]
     shown = specs[:UNITS_MAX]
     names = {spec.full_name for spec in shown}
 

@@ -146,7 +146,7 @@ class UnitDetail(MergedResponse, frozen=True):
 async def units(context: ApiContext, http: Http) -> Units:
     """List instances, optionally filtered by `name`, `label` (such as `team=plc`) and `app`.
 
-    `filter` matches a substring of the name, state, reason or description. `show` selects a kind, such as problems, and
+    `filter` has search terms for the name, state, reason or description. `show` selects a kind, such as problems, and
     `sort` an order, descending with a leading `-`; `model/supervision/unit_list.py` lists both. `offset` and `limit`
     select a page. `names=1` returns only names, `brief=1` omits CPU and memory usage, and `redacted=1` removes secrets
     before filtering.
