@@ -173,6 +173,9 @@ class Embedded:
     async def get(self, names: Sequence[str]) -> list[Value]:
         return [self._values[name] for name in names if name in self._values.entries]
 
+    async def names(self) -> Sequence[str]:
+        return tuple(self._values.entries)
+
     async def list(self, patterns: Sequence[str] = (), *, after: str = "", limit: int = 1000) -> list[Value]:
         matches = matcher(patterns)
         names = nsmallest(limit, (name for name in self._values.entries if name > after and matches(name)))

@@ -75,7 +75,7 @@ def test_viewers_see_why_they_cannot_press_buttons(platform: Platform, browser: 
         tab.open("unit/main%2Fweb-02")
         button = tab.page.get_by_role("button", name="Restart", exact=True)
         expect(button).to_be_disabled()
-        expect(button).to_have_attribute("title", "You have read-only access. Log in as an operator to make changes.")
+        expect(button).to_have_attribute("title", "You have read-only access.")
 
 
 def test_an_expired_session_asks_to_log_in_and_returns_to_the_same_page(tab: Tab, platform: Platform) -> None:
@@ -87,7 +87,7 @@ def test_an_expired_session_asks_to_log_in_and_returns_to_the_same_page(tab: Tab
     dialog = tab.page.get_by_role("dialog", name="Log in")
     status, answer = platform.call("POST", "/v1/console/access", {"name": "alice"})
     assert status == 200
-    dialog.get_by_label("Or enter a token").fill(answer["secret"])
+    dialog.get_by_label("Login link or token").fill(answer["secret"])
     dialog.get_by_role("button", name="Log in").click()
     expect(tab.page.locator("tbody tr:not(.gap)")).to_have_count(1)
     expect(tab.page.get_by_role("searchbox")).to_have_value("web-07")

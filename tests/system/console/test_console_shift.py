@@ -177,7 +177,7 @@ def test_silences_can_be_scheduled_and_alarms_acknowledged_in_bulk(plant: Waterw
     phone.open("silences")
     expect(page.get_by_text("No silences.")).to_be_visible()
     page.get_by_role("button", name="Silence …").click()
-    page.get_by_label("Pattern for").fill("pump-*")
+    page.get_by_label("Device, rule, unit or label").fill("pump-*")
     page.get_by_text("Start later").click()
     page.get_by_label("Start").fill(page.evaluate("new Date(Date.now() + 2e8).toISOString().slice(0, 16)"))
     plant.site.hw(*shlex.split(agree(phone))[1:]).good()  # the equivalent command adds a second one

@@ -137,7 +137,10 @@ class Confirmation {
     this.action = action;
     this.previewArea = h("div", { role: "status" });
     this.lineArea = h("div", {});
-    const update = () => this.update();
+    const update = () => {
+      this.isSettled = true; // a double click enters nothing
+      this.update();
+    };
     const body = [
       fields && h("div", { class: "fields", oninput: update, onchange: update }, fields),
       preview && this.previewArea,

@@ -1,13 +1,10 @@
-// The buttons of an alert or a device: acknowledge, silence and retire. Each calls `done` after its change.
+// The buttons of an alert or a device: acknowledge and retire. Each calls `done` after its change.
 
 import { act, button } from "./act.js";
 import { shellLine } from "./actions.js";
-import { h, many, short, when } from "./parts.js";
-import { escapeGlob } from "./trends/state.js";
-import { timeField, timeWord } from "./times.js";
+import { h, many, short } from "./parts.js";
 
 const NOTE_CHARS_MAX = 500;
-const UNITS = { s: ["seconds", 1], m: ["minutes", 60], h: ["hours", 3600], d: ["days", 86400] };
 
 const nameOf = ({ rule, key, about }) => (rule ? `${rule}${key && ` on ${key}`}` : short(about));
 const withNote = (line, note) => (note ? `${line} ${shellLine(["--note", note])}` : line);
@@ -49,46 +46,6 @@ export function addNote(episodeId, done) {
     act({ title: "Add a note", label: "Add note", text: "Everyone can read it, and it cannot be changed.", fields: h("label", {}, "Note", input), line: () => line(input.value.trim()), done,
       run: ({ send }) => send(`v1/episodes/${encodeURIComponent(episodeId)}/notes`, { note: input.value.trim() }).then(() => "Added the note") });
   }, RESPONDER);
-}
-
-/** The choices for an alert or a device, as `[label, pattern, exact]`. */
-const scopesOf = ({ key, rule, about }) => [
-  about && ["Only this alert", about, true], key && [`All alarms of ${key}`, key, true], rule && key && [`Rule ${rule} for all devices`, `rule:${rule}:*`, false],
-].filter(Boolean);
-
-/** Further choices, which add label selectors to those three. */
-const labelScopesOf = ({ labels = {}, selectors }) => (selectors ? [selectors] : Object.entries(labels).filter(([name]) => !/[\s!=,()]/.test(name)).map((pair) => [pair.join("=")]))
-  .map((chosen) => [`All devices with ${chosen.join(" and ")}`, "*", false, chosen]);
-
-function askToSilence(subject, done) {
-  const scopes = [...scopesOf(subject), ...labelScopesOf(subject)];
-  const choice = scopes.length ? h("select", {}, scopes.map(([label]) => h("option", {}, label))) : h("input", { required: true, placeholder: "pump-* or rule:hot:*", autocapitalize: "off" });
-  const amount = h("input", { type: "number", min: 1, required: true, value: 1 });
-  const unit = h("select", { "aria-label": "Unit of time" }, Object.entries(UNITS).map(([value, [label]]) => h("option", { value, selected: value === "h" }, label)));
-  let from_at = null;
-  const request = () => {
-    const [, pattern, exact, labels] = scopes[choice.selectedIndex] ?? ["", choice.value.trim(), false];
-    return { pattern, exact, labels, from_at, duration_s: amount.value * UNITS[unit.value][1] };
-  };
-  const line = () => {
-    const { pattern, exact, labels = [] } = request();
-    return shellLine(["hw", "alert", "silence", exact ? escapeGlob(pattern) : pattern || "PATTERN", ...labels.flatMap((selector) => ["-l", selector]), "--for", amount.value + unit.value]) + (from_at ? ` --from ${timeWord(from_at)}` : "");
-  };
-  const fields = [h("label", {}, scopes.length ? "Scope" : "Pattern for devices, units or alert IDs", choice), h("div", { class: "pair" }, h("label", {}, "Duration", amount), unit),
-    h("details", {}, h("summary", {}, "Start later"), timeField("Start", null, (at) => { from_at = at; }))];
-  actWithNote({ title: "Silence notifications", label: "Silence", text: "Alerts stay visible, and are sent again if they outlast the silence.", fields, line, done, run: async ({ send }, note) => {
-    const response = await send("v1/silences", { ...request(), note });
-    return `Silenced ${response.silence.pattern === subject.about ? nameOf(subject) : short(response.silence.pattern)} until ${when(response.silence.until_at)}`;
-  } });
-}
-
-/** `subject`: an alert, `{ key, labels }` for a device, `{ selectors }` for several, or `{}` to ask for a pattern. */
-export const silence = (subject, done) => button("Silence …", shellLine(["hw", "alert", "silence", subject.about || subject.key || "PATTERN"]), () => askToSilence(subject, done), RESPONDER);
-
-export function endSilence({ id, pattern }, done) {
-  const line = shellLine(["hw", "alert", "unsilence", id]);
-  return button("End silence", line, () => act({ title: `End the silence of ${short(pattern)}`, label: "End silence", text: "Its open alerts are sent again.", line, done,
-    run: ({ send }) => send(`v1/silences/${encodeURIComponent(id)}`).then(() => `Ended the silence of ${short(pattern)}`) }), RESPONDER);
 }
 
 export function retire(key, done) {

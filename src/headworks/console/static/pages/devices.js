@@ -1,11 +1,12 @@
 // The state, labels and latest readings of every device. The platform searches and paginates.
 
-import { acknowledge, retire, silence } from "../alert_actions.js";
+import { acknowledge, retire } from "../alert_actions.js";
 import { alarmBadge, alertLink, incomplete } from "../alerts.js";
 import { loadAlerts } from "../connection.js";
 import { labelFilters, selectionOf, stateCounts } from "../device_filters.js";
 import { labelList, stateBadge } from "../device_state.js";
 import { age, count, h, head, linkTo, many, marked, measured, nothing, pager, searchField, short, span } from "../parts.js";
+import { silence } from "../silence_dialog.js";
 import { trendsLink } from "../trends/state.js";
 
 const DEVICES = 30;
@@ -49,13 +50,13 @@ function row(view, device, alerts) {
 
 export async function page(view) {
   view.refresh({ every_s: 2 });
-  const { search, selectors, state } = selectionOf(view), offset = Number(view.query.offset) || 0;
+  const { search, selectors, terms, state } = selectionOf(view), offset = Number(view.query.offset) || 0;
   const query = new URLSearchParams([...Object.entries({ search, state, order: "state", offset, limit: DEVICES }), ...selectors.map((selector) => ["label", selector])]);
   const response = await view.get(`v1/devices?${query}`);
   const { devices, total, omitted } = response, isFiltered = search || state || selectors.length > 0;
   const { alerts = [] } = devices.length ? await loadAlerts({ keys: devices.map(({ key }) => key) }) : {};
-  return [head("Devices", many(total, isFiltered ? "matching device" : "device"), searchField(view, "Search devices", "Name or label"), labelFilters(view, response.labels),
-    selectors.length > 0 && silence({ selectors }, () => view.draw())),
+  return [head("Devices", many(total, isFiltered ? "matching device" : "device"), searchField(view, "Search devices", "Name, label or state"), labelFilters(view, response.labels),
+    (terms || selectors.length > 0) && silence({ selectors, terms }, () => view.draw())),
   stateCounts(view, response.states),
   incomplete(response), omitted > 0 && h("p", { class: "warn" }, "The device list is full, so the devices that have been silent longest are missing."),
   h("section", { class: "panel", "aria-label": "Devices" }, devices.length ? devices.map((device) => row(view, device, alerts))

@@ -40,6 +40,7 @@ from headworks.system.alarms.shapes import (
     silence_shape,
     urgency,
 )
+from headworks.system.api.alarms.alert_search import search_alerts
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.forwarding.other_nodes import query_nodes
@@ -93,7 +94,9 @@ class Acknowledged(msgspec.Struct, frozen=True):
     schema: str = "hw.acknowledgements/1"
 
 
-@endpoint("GET", "/v1/alerts", role="viewer", query=("all", "about"), numbers=("limit",), nodes=True)
+@endpoint(
+    "GET", "/v1/alerts", role="viewer", query=("all", "about", "search", "redacted"), numbers=("limit",), nodes=True
+)
 async def alerts(context: ApiContext, http: Http) -> Alerts:
     """List open alerts.
 
@@ -121,7 +124,8 @@ async def alerts(context: ApiContext, http: Http) -> Alerts:
     def selection(shapes: list[AlertShape]) -> list[AlertShape]:
         return [alert for alert in shapes if not subject or alert.about == subject][:limit]
 
-    return replace(response, alerts=selection(response.alerts), ended=selection(ended))
+    found = await search_alerts(context, http, response.alerts)
+    return replace(response, alerts=selection(found), ended=selection(await search_alerts(context, http, ended)))
 
 
 async def _with_other_nodes(context: ApiContext, own: list[AlertShape]) -> Alerts:

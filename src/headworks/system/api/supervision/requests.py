@@ -28,6 +28,7 @@ from headworks.host.output.files import was_unit
 from headworks.model.cluster.merged_response import MergedResponse
 from headworks.model.events import Event, Requested
 from headworks.model.limits import REQUEST_ARGS_BYTES_MAX
+from headworks.model.search import Search
 from headworks.model.state import Now, Request, State, Verb
 from headworks.model.supervision import selection
 from headworks.model.supervision.selection import Candidates, Selector
@@ -35,6 +36,7 @@ from headworks.streams.log.journal_reader import JournalReader
 from headworks.streams.log.record_batch import unpack
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.api.redacted import redactor_for
 from headworks.system.api.request_body import WAIT_S_MAX, body_of, caller_of, is_set, number
 from headworks.system.api.supervision.inputs import input_for
 from headworks.system.api.supervision.schedule import scheduled_units
@@ -118,7 +120,7 @@ class SessionRequest(msgspec.Struct, frozen=True):
     targets: list[str] = []
 
 
-@endpoint("GET", "/v1/requests", role="viewer", query=("open", "all", "sessions"), anywhere=True)
+@endpoint("GET", "/v1/requests", role="viewer", query=("open", "all", "sessions", "search", "redacted"), anywhere=True)
 async def requests(context: ApiContext, http: Http) -> Requests:
     """List requests; `all=1` includes old ones, and `sessions=1` includes requests to sessions.
 
@@ -133,6 +135,14 @@ async def requests(context: ApiContext, http: Http) -> Requests:
     if is_set(http, "sessions"):
         of_sessions = await asyncio.to_thread(lambda: list(_session_requests(home / Layout.SESSIONS_FOLDER)))
         listed += [candidate for candidate in of_sessions if candidate.status in ("open", "waiting") or not only_open]
+    if search := Search(http.query_params.get("search", "")):
+        redactor = await redactor_for(context, http)
+
+        def is_found(entry: Any) -> bool:
+            text = "\t".join((entry.id, entry.verb, entry.by, entry.status, entry.result or "", *entry.targets))
+            return search.finds(redactor.known(text) if redactor else text)
+
+        listed = await asyncio.to_thread(list, filter(is_found, listed))
     return Requests(sorted(listed, key=lambda entry: entry.at))
 
 
