@@ -19,7 +19,7 @@ from headworks.foundation import installer
 from headworks.foundation.outbound import Outbound
 from headworks.notifications.chat_text import inert
 from headworks.notifications.delivery import Undelivered
-from headworks.notifications.message import REPORT, Alert, Item
+from headworks.notifications.message import REPORT, Alert, Item, place_and_time
 
 INVALID_URL, NOTHING_SENT = 3, 4  # the child's exit statuses
 SMS_CHARS_MAX = 160
@@ -29,10 +29,10 @@ NETWORK_EVENTS = {"socket.connect", "socket.sendto", "socket.sendmsg", "subproce
 
 
 def send(url: str, alert: Alert, outbound: Outbound, timeout_s: float) -> None:
-    """Make one attempt, with only titles and links: text messages and pagers have little room."""
+    """Make one attempt, without output and commands. Place and time come last, where a text message is cut."""
     if not extras.is_installed("apprise"):
         raise Undelivered("Apprise is not installed", hint=f"run `{installer.install_command('apprise')}`")
-    items = [(_text_of(item), item.link or "") for item in alert.items]
+    items = [(_text_of(item), item.link or "", _facts_of(item, alert.zone)) for item in alert.items]
     request = json.dumps([url, f"{alert.platform}@{alert.host}", items, _notify_type(alert)]).encode()
     with tempfile.TemporaryDirectory() as directory:
         environment = {**os.environ, **outbound.variables(os.environ, Path(directory))}
@@ -56,6 +56,10 @@ def _text_of(item: Item) -> str:
     return "\n".join([item.title, *item.output]) if item.kind == REPORT else item.title
 
 
+def _facts_of(item: Item, zone: str) -> str:
+    return "" if item.kind == REPORT else "\n".join(place_and_time(item, zone))
+
+
 def _notify_type(alert: Alert) -> str:
     severities = {item.severity for item in alert.items if item.kind != "AlertSolved"}
     types = {"critical": "failure", "warning": "warning", "info": "info"}
@@ -74,7 +78,7 @@ def _main() -> int:
     if not services.add(url):
         return INVALID_URL
     if any(_may_be_chat(service) for service in services):
-        items = [(inert(text), link) for text, link in items]
+        items = [(inert(text), link, inert(facts)) for text, link, facts in items]
     body = "\n".join(line for item in items for line in item if line)
     events = set[str]()
     sys.addaudithook(lambda event, _: events.add(event))  # plugins also report success for a message that they skip

@@ -39,6 +39,7 @@ EVENT_LABELS = {
 REPORT = "Report"  # the kind of the items of a report's summary
 OPEN_ALERTS = {"AlertRaised", "AlertRepeated"}
 ALERTS = OPEN_ALERTS | {"AlertTaken", "AlertSolved"}
+PLANT_PREFIXES = ("rule:", "device:", "gateway:")  # of the IDs of alerts whose readers are operators
 _START = re.compile(
     r"^\S+ (failed|finished|ended|stopped|is \w+): "
 )  # event text prefix; stored events may have `ended`
@@ -64,7 +65,7 @@ class Item(msgspec.Struct, frozen=True):
     link: str | msgspec.UnsetType = msgspec.UNSET  # to the console
     keys: list[str] | msgspec.UnsetType = msgspec.UNSET  # all new devices of a digest
     labels: dict[str, str] | msgspec.UnsetType = msgspec.UNSET  # of the device
-    since: float | msgspec.UnsetType = msgspec.UNSET  # the start of an alarm, or of a problem that has ended
+    since: float | msgspec.UnsetType = msgspec.UNSET  # the start of an alert's problem
     until: float | msgspec.UnsetType = msgspec.UNSET
 
 
@@ -150,14 +151,13 @@ def _summarize_events(records: Sequence[Record], home: str) -> Item:
     if kind in OPEN_ALERTS and not advice.get("by"):
         commands.append(f"hw alert ack {shlex.quote(short(subject))}{more}")
     has_ended = kind in ALERTS and "since" in advice and "until" in advice
-    is_alarm = kind in ALERTS and "since" in advice and subject.startswith("rule:")
     return Item(
         title=title_of(event),
         unit=subject,
         run=run,
         kind=kind,
         at=float(event.get("at") or newest.get("time") or 0.0),
-        since=advice["since"] if has_ended or is_alarm else msgspec.UNSET,
+        since=advice.get("since", msgspec.UNSET) if kind in ALERTS else msgspec.UNSET,
         until=advice["until"] if has_ended else msgspec.UNSET,
         code=data.get("code"),
         signal=data.get("signal"),
@@ -184,7 +184,7 @@ def digest_item(group: str, source: str, names: Sequence[str], at: float) -> Ite
 
 
 def brief_form(alert: Alert) -> Alert:
-    """Only titles and links, for a receiver that has refused the full message."""
+    """Only titles, places, times and links, for a receiver that has refused the full message."""
     items = [
         msgspec.structs.replace(
             item, title=item.title[:CHAT_CHARACTERS_MAX], output=[], commands=[], fix="", keys=msgspec.UNSET
@@ -229,20 +229,31 @@ def text_of(alert: Alert, *, with_links: bool = True) -> str:
         for item in alert.items
     ]
     if alert.more:
-        parts.append(f"… and {alert.more} more units; see `hw events`")
+        parts.append(f"… and {alert.more} more")
     return "\n\n".join([*parts, f"Sent by Headworks: platform {alert.platform} on {alert.host}."]) + "\n"
 
 
 def details(item: Item, zone: str) -> str:
-    """An item's body: its time, last output and commands."""
-    facts = [_format_time(item.at, zone)] if item.at else []
+    """An item's body: its place, time and last output. Only one about the platform has shell commands."""
+    lines = [*place_and_time(item, zone), *(f"| {line}" for line in item.output), item.fix]
+    if not item.unit.startswith(PLANT_PREFIXES):
+        lines += item.commands
+    return "\n".join(f"  {line}" for line in lines if line)
+
+
+def place_and_time(item: Item, zone: str) -> list[str]:
+    """The labels of an item's device, and the period of its problem or else the time of its event."""
+    place = ", ".join(f"{name}: {value}" for name, value in (item.labels or {}).items())
+    if item.since and item.until:
+        times = f"from {_format_time(item.since, zone)} to {_format_time(item.until, zone)}"
+    elif item.since:
+        times = f"since {_format_time(item.since, zone)}"
+    else:
+        times = _format_time(item.at, zone) if item.at else ""
+    facts = [f"{times} ({zone})" if times and "/" in zone else times]
     facts += [f"run {short(item.run)}"] if item.run else []
     facts += [f"{item.count} times"] if item.count > 1 and item.unit else []
-    lines = [", ".join(facts)] if facts else []
-    if item.since and item.until:
-        lines.append(f"from {_format_time(item.since, zone)} to {_format_time(item.until, zone)}")
-    lines += [f"| {line}" for line in item.output] + ([item.fix] if item.fix else [])
-    return "\n".join(f"  {line}" for line in [*lines, *item.commands])
+    return [line for line in (_sanitized(place), ", ".join(filter(None, facts))) if line]
 
 
 def _format_time(at: float, zone: str) -> str:

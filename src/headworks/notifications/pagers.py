@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from headworks.notifications.message import Item
+from headworks.notifications.message import Item, place_and_time
 
 SUMMARY_BYTES_MAX = 1024  # PagerDuty
 MESSAGE_BYTES_MAX, DESCRIPTION_BYTES_MAX, SOURCE_BYTES_MAX = 130, 15_000, 100  # Opsgenie
@@ -40,12 +40,12 @@ def incident_key(origin: str, alert_id: str) -> str:
     return "headworks-" + hashlib.blake2b(f"{origin}\0{alert_id}".encode(), digest_size=16).hexdigest()
 
 
-def pager_request(pager: PagerDestination, item: Item, key: str, source: str) -> PagerRequest:
+def pager_request(pager: PagerDestination, item: Item, key: str, source: str, zone: str = "") -> PagerRequest:
     """The request for one change of one alert. `source` names the platform and its host."""
-    return PAGERS[pager.service](pager, item, key, source)
+    return PAGERS[pager.service](pager, item, key, source, "; ".join(place_and_time(item, zone)))
 
 
-def _pagerduty(pager: PagerDestination, item: Item, key: str, source: str) -> PagerRequest:
+def _pagerduty(pager: PagerDestination, item: Item, key: str, source: str, facts: str) -> PagerRequest:
     event: dict[str, Any] = {"routing_key": pager.token, "dedup_key": key}
     if item.kind == "AlertSolved":
         return PagerRequest(pager.url, {}, {**event, "event_action": "resolve"})
@@ -53,7 +53,7 @@ def _pagerduty(pager: PagerDestination, item: Item, key: str, source: str) -> Pa
         "summary": _truncated(item.title or item.unit, SUMMARY_BYTES_MAX),
         "source": source,
         "severity": item.severity or "warning",
-        "custom_details": _properties(pager, item),
+        "custom_details": {"description": facts} | _properties(pager, item),
         **pager.fields,
     }
     links = [{"href": link} for link in (item.link, pager.link) if link]
@@ -61,7 +61,7 @@ def _pagerduty(pager: PagerDestination, item: Item, key: str, source: str) -> Pa
     return PagerRequest(pager.url, {}, event)
 
 
-def _opsgenie(pager: PagerDestination, item: Item, key: str, source: str) -> PagerRequest:
+def _opsgenie(pager: PagerDestination, item: Item, key: str, source: str, facts: str) -> PagerRequest:
     headers = {"Authorization": f"GenieKey {pager.token}"}
     source = _truncated(source, SOURCE_BYTES_MAX)
     if item.kind == "AlertSolved":
@@ -69,7 +69,7 @@ def _opsgenie(pager: PagerDestination, item: Item, key: str, source: str) -> Pag
         query = "&".join(filter(None, (parts.query, "identifierType=alias")))
         url = parts._replace(path=f"{parts.path.rstrip('/')}/{key}/close", query=query).geturl()
         return PagerRequest(url, headers, {"source": source, "note": item.title})
-    description = "\n".join(line for line in (item.title, item.link, item.fix) if line)
+    description = "\n".join(line for line in (item.title, facts, item.link, item.fix) if line)
     alert = {
         "alias": key,
         "message": _truncated(item.title or item.unit, MESSAGE_BYTES_MAX),

@@ -39,6 +39,9 @@ def _code_block(item: Item, zone: str) -> str:
     """Slack links addresses even here. Commands and the output of a run stay intact, so that they can be copied."""
     if not item.run:
         item = msgspec.structs.replace(item, output=[inert(line) for line in item.output])
+    item = msgspec.structs.replace(
+        item, labels={inert(name): inert(text) for name, text in (item.labels or {}).items()}
+    )
     return "```" + _escaped(details(item, zone)).replace("```", "` ` `") + "```"
 
 
@@ -47,7 +50,7 @@ def _slack_payload(alert: Alert) -> dict[str, Any]:
     for item in alert.items:
         parts.append(f"*{_title(item.title)}*\n{_code_block(item, alert.zone)}")
         parts += [f"<{_escaped(item.link)}|Open in the console>"] if item.link else []
-    parts += [f"… and {alert.more} more units"] if alert.more else []
+    parts += [f"… and {alert.more} more"] if alert.more else []
     return {"text": "\n".join(parts)}
 
 
@@ -63,7 +66,7 @@ def _teams_payload(alert: Alert) -> dict[str, Any]:
         if item.link:
             action = {"type": "Action.OpenUrl", "title": "Open in the console", "url": item.link}
             body.append({"type": "ActionSet", "actions": [action]})
-    body += [_line(f"… and {alert.more} more units")] if alert.more else []
+    body += [_line(f"… and {alert.more} more")] if alert.more else []
     card = {"type": "AdaptiveCard", "$schema": "http://adaptivecards.io/schemas/adaptive-card.json", "version": "1.4"}
     content = {"contentType": "application/vnd.microsoft.card.adaptive", "content": {**card, "body": body}}
     return {"type": "message", "attachments": [content]}

@@ -26,6 +26,7 @@ from headworks.model.alarms.notifications import Notice
 from headworks.model.alarms.rules import others_id, split_alarm_id
 from headworks.model.cluster.fleet import OMITTED_CONDITIONS
 from headworks.model.scheduling.trigger_input import EVENTS_TOPIC
+from headworks.model.signals.devices import split_device_id
 from headworks.names import on_node, short, split_node
 from headworks.notifications import apprise_service
 from headworks.notifications.delivery import ATTEMPT_TIMEOUT_S, Undelivered
@@ -90,7 +91,8 @@ class Sender(NamedTuple):
         alert = replace(notice.alert, problem=replace(notice.alert.problem, group=""))
         message = self._compose([replace(notice, alert=alert)])
         key = incident_key(self.origin, _cluster_wide_id(notice, self.node))
-        url, headers, body = pager_request(pager, message.items[0], key, f"{message.platform}@{message.host}")
+        source = f"{message.platform}@{message.host}"
+        url, headers, body = pager_request(pager, message.items[0], key, source, message.zone)
         _call_webhook(self.home, WebDestination(url, headers, "json", pager.ca), json.encode(body))
 
 
@@ -136,11 +138,11 @@ def _digest(notices: Sequence[Notice], redactor: Redactor) -> Item:
     problems = [notice.alert.problem for notice in notices if notice.kind != "AlertSolved"]
     group = problems[0].group
     rule, node = split_alarm_id(group)[0], split_node(group)[1]
-    names = [split_alarm_id(problem.about)[1] or short(problem.about) for problem in problems]
+    stage = split_device_id(group)[0]
+    keys = (split_alarm_id(item.about)[1] or split_device_id(item.about)[1] or short(item.about) for item in problems)
     place = f" (on {node})" if node else ""
-    item = digest_item(
-        group, f"rule {rule}{place}" if rule else f"node {node}", redactor.cleaned(names), notices[-1].at
-    )
+    source = f"rule {rule}{place}" if rule else f"devices of {short(stage)}{place}" if stage else f"node {node}"
+    item = digest_item(group, source, redactor.cleaned(list(keys)), notices[-1].at)
     severities = {problem.severity for problem in problems}
     return replace(item, severity=next(filter(severities.__contains__, SEVERITIES), "warning"))
 

@@ -5,6 +5,7 @@ import socket
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from zoneinfo import ZoneInfo
 
 import pytest
 
@@ -19,6 +20,7 @@ from headworks.notifications.message import (
     text_of,
     without_records,
 )
+from headworks.notifications.pagers import PAGERS, PagerDestination, pager_request
 from headworks.notifications.webhook import FORMATS, Webhook
 from headworks.operations.alarms.options import parse_server
 from support.receivers import HttpServer, MailServer, http_server, mail_server
@@ -71,6 +73,24 @@ def test_a_mail_names_platform_host_unit_and_cause_and_has_the_last_output(mails
     assert message["Subject"] == f"[mine@{HOST}] backup failed: exit 3"
     lines = [line.strip() for line in message.get_content().splitlines()]
     assert "| no space on /backup" in lines and f"hw why backup --home {tmp_path}/home" in lines
+
+
+@pytest.mark.parametrize("about", ["rule:hot:p", "device:main/pumps:p", "gateway:main/pumps:plc:502", "stage:main/up"])
+def test_every_format_has_place_and_start_and_only_the_platform_has_commands(about: str) -> None:
+    data = {"since": 1_789_999_000.0, "command": "hw status", "severity": "critical"}
+    record = event("AlertRepeated", about, text="too hot", data=data)
+    record |= {"labels": {"hall": "North"}, "link": "https://console.test/#/alerts/p"}
+    alert = alert_of([record], "mine", "db1", zone=ZoneInfo("Europe/Berlin"))
+    bodies = [form.encode(alert).decode() for name, form in FORMATS.items() if name != "json"]
+    for body in bodies:
+        assert ("hw " in body) == about.startswith("stage:")
+    for service in PAGERS:
+        pager = PagerDestination(service, "https://pager.test/", "key")
+        bodies.append(json.dumps(pager_request(pager, alert.items[0], "key", "mine", alert.zone).body))
+    for body in bodies:
+        assert "too hot" in body and "hall: North" in body and record["link"] in body
+        assert "since 2026-09-21 15:56:40 CEST (Europe/Berlin)" in body
+    assert json.loads(FORMATS["json"].encode(alert))["items"][0]["commands"][0] == "hw status"
 
 
 def test_a_password_comes_from_a_file_or_the_environment(
@@ -251,8 +271,8 @@ def test_a_flood_makes_one_message_of_limited_size() -> None:
     alert = alert_of(records, "mine", "db1")
     assert len(alert.items) == ITEMS_MAX and alert.more == 500 - ITEMS_MAX
     assert len(alert.subject) == SUBJECT_CHARACTERS_MAX
-    assert f"and {alert.more} more units" in text_of(alert)
-    assert f"and {500 - CHAT_ITEMS_MAX} more units" in FORMATS["slack"].encode(alert).decode()
+    assert f"and {alert.more} more" in text_of(alert)
+    assert f"and {500 - CHAT_ITEMS_MAX} more" in FORMATS["slack"].encode(alert).decode()
 
 
 @pytest.mark.parametrize(("form", "limit"), [("slack", 28_000), ("teams", 28_000), ("discord", 2_000), ("text", 4_096)])
@@ -262,7 +282,7 @@ def test_chat_messages_fit_their_limit_and_count_omitted_units(form: str, limit:
     body = FORMATS[form].encode(alert_of(records, "mine", "db1"))
     shown = body.count(b"hw why")
     assert len(body) <= limit and shown > 0
-    assert f"and {30 - shown} more units" in body.decode()
+    assert f"and {30 - shown} more" in body.decode()
 
 
 def test_webhooks_support_discord_and_text_formats(http: HttpServer, tmp_path: Path) -> None:
