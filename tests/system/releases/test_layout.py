@@ -53,6 +53,8 @@ def test_an_archive_is_deployed_and_rolled_back(here: Site) -> None:
     assert {"model", "scripts", "lib", "processes"} <= set(tree(here.home / "modules/depot/version/0.2"))
     assert "archive depot-0.2.tar.gz, checksum verified" in here.hw("releases", "depot").out
     here.hw("rollback", "depot").good()
+    latest = max(here.hw("releases", "depot", "--json").json["releases"], key=lambda release: release["at"])
+    assert (latest["name"], latest["state"]) == ("0.1", "current")
     assert all(last_line(here, gate).endswith("parcel-0.1 0001") for gate in ("gate-1", "gate-2"))
 
 

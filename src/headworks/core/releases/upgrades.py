@@ -75,6 +75,8 @@ def requested(draft: Draft, event: UpgradeRequested, now: Now) -> None:
     if (release := event.release or release_of(draft, app, event.number)) is not None:
         if event.is_back and request.by == BY:
             release = trials.with_moved_services(draft, deployment, release)
+        if event.release is None:
+            release = msgspec.structs.replace(release, reactivated=(request.by, now.wall))
         release = msgspec.structs.replace(release, outcome="", reason="", ended_at=None, warning=msgspec.UNSET)
         put_release(draft, msgspec.structs.replace(release, request=request.id, restored=msgspec.UNSET))
     if event.rejects_current:

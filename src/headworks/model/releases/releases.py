@@ -57,6 +57,7 @@ class Release(msgspec.Struct, frozen=True):
     trials: dict[str, Trial] | msgspec.UnsetType = msgspec.UNSET  # by full unit name; all other units are verified
     restored: int | msgspec.UnsetType = msgspec.UNSET  # if it was rejected: the release that replaced it, or 0
     unusable: str | msgspec.UnsetType = msgspec.UNSET  # why this version of Headworks cannot activate it
+    reactivated: tuple[str, float] | msgspec.UnsetType = msgspec.UNSET  # by whom and when, most recently
 
     @property
     def id(self) -> str:

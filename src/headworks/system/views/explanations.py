@@ -74,9 +74,11 @@ def failed_run(snapshot: Snapshot, instance: Instance) -> str | None:
     run, last = instance.run, instance.last
     if run is not None and hanging_reason(snapshot.state, instance, snapshot.now):
         return run.id
+    if run is not None and instance.status is Status.DEGRADED:  # it has been ready since any earlier failure
+        return run.id
     if last is not None and last.exit is not None and not last.ok and last.stop_kind != "asked":
         return last.id
-    is_late = run is not None and run.pid is not None and instance.status in {Status.STARTING, Status.DEGRADED}
+    is_late = run is not None and run.pid is not None and instance.status is Status.STARTING
     return run.id if run is not None and is_late else None
 
 

@@ -208,8 +208,9 @@ def _release_shape(state: State, release: Release, used: Iterable[str]) -> Relea
         phase = "going back" if rollout.is_back else "upgrading"
     elif release.number == (deployment.current if deployment is not None else _newest_of_files(state, release.app)):
         phase = "current"
+    by, at = release.reactivated or (release.by, release.at)
     return ReleaseShape(
-        release.number, release.name, release.digest, release.source, release.by, release.at, phase, release.reason,
+        release.number, release.name, release.digest, release.source, by, at, phase, release.reason,
         release.ended_at, release.name in used, release.kept,
     )  # fmt: skip
 

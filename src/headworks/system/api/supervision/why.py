@@ -4,6 +4,7 @@ import msgspec
 
 from headworks import names
 from headworks.connector_api.registry import connectors_of
+from headworks.core.health.process_failures import CRASHES
 from headworks.core.health.unit_limits import explain_limits
 from headworks.host.cgroups.run_group import group_of, usage_of
 from headworks.model.cluster.merged_response import NodeResponse
@@ -73,9 +74,7 @@ async def why(context: ApiContext, http: Http) -> Why:
     await context.history.wait_until_readable()
     events = await context.history.latest_about(shown, subjects)
     recent = [entry.note for entry in context.history.recent if entry.note.about in shapes]
-    shape, run = shapes[name], explanations.diagnostic_run(snapshot, name)
-    output = await run_output(http, context.home, run) if run else []
-    cause = await hint(output, snapshot.state.unit(instance_of(run))) if run else ""
+    shape = shapes[name]
     outage, shared = context.topics.away or context.broker.away, context.node_topics.shared
     if not outage and shared is not None and not is_set(http, "brief") and (unit := snapshot.state.unit(name)):
         outage = await shared.outage_for(unit)
@@ -83,6 +82,11 @@ async def why(context: ApiContext, http: Http) -> Why:
         await context.survey.poll()
     await context.survey.update()
     conditions = [condition for condition in context.controller.conditions.all() if condition.concerns(full_name)]
+    keeps_failing = any(item.run or item.id.startswith(f"{CRASHES}:") for item in conditions)
+    is_repaired = shape.ok and shape.found == "ready" and not keeps_failing
+    run = None if is_repaired else explanations.diagnostic_run(snapshot, name)
+    output = await run_output(http, context.home, run) if run else []
+    cause = await hint(output, snapshot.state.unit(instance_of(run))) if run else ""
     usage = usage_of(group_of(context.home, shape.run)) if shape.run else None
     limits = None if shape.limits is msgspec.UNSET else shape.limits
     return Why(
