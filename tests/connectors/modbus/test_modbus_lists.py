@@ -96,6 +96,17 @@ def test_a_slow_device_is_listed_in_the_missed_input_report(monkeypatch: pytest.
         assert poller.source.missed.totals["skipped_polls"] >= 3
 
 
+def test_the_timeouts_of_a_dead_unit_raise_no_warning_of_missed_input(monkeypatch: pytest.MonkeyPatch) -> None:
+    with modbus_fleet(1) as fleet:
+        fleet.silent = {(0, 1)}
+        rows = [{"port": str(fleet.ports[0]), "unit_id": unit} for unit in "12"]
+        monkeypatch.setattr("headworks.stage.missed_input.SKIPPED_S_MIN", 1.5)
+        with closing(Poller(rows, "every=200ms&timeout=1s")) as poller:
+            poller.until(lambda: poller.source.missed.totals.get("skipped_polls", 0) >= 10)
+            assert not poller.source.missed.warning
+            assert "d0" in poller.source.status().faults
+
+
 def test_a_dead_unit_behind_a_gateway_is_retried_less_often() -> None:
     with modbus_fleet(1) as fleet:
         fleet.silent = {(0, 1)}

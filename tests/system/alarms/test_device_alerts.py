@@ -56,6 +56,8 @@ def test_each_failed_device_is_reported_acknowledged_and_silenced_on_its_own() -
     with modbus_fleet(5) as fleet, http_server() as receiver, site() as here:
         write_list(here, fleet)
         here.up(PUMPS + alerts(receiver))
+        wait_for(lambda: states(here)["good"] == 6)
+        (polled,) = Client(here.home).call("GET", "/v1/devices?key=pump-4")["devices"]
         fleet.garbage[0] = GARBAGE
         wait_for(lambda: f"{PUMP}0" in raised(receiver) & open_alerts(here).keys())
         here.hw("alert", "ack", "pump-0").good()
@@ -69,6 +71,13 @@ def test_each_failed_device_is_reported_acknowledged_and_silenced_on_its_own() -
         wait_for(lambda: raised(receiver, "/two") == {f"{PUMP}1", gateway})
         wait_for(lambda: open_alerts(here)[gateway]["text"].endswith("affects pump-4, spare"))
         assert here.hw("values", "devices", "-l", "line=2").out.count("disconnected") == 3
+        (pump,) = here.hw("values", "devices", "pump-4", "--json").json["devices"]
+        assert (pump["alert"], pump["since_at"]) == (gateway, open_alerts(here)[gateway]["since_at"])
+        assert pump["gateway"] == f"127.0.0.1:{fleet.ports[4]}"
+        assert [item["value"] for item in pump["last_readings"]] == [item["value"] for item in polled["readings"]]
+        assert re.search("since .*; last bar .*; silenced by", here.hw("values", "devices", "pump-3", "-o", "wide").out)
+        text = next(post.body["text"] for post in receiver.posts if "device pump-1 is disc" in post.body["text"])
+        assert re.search(r"line: 2\n  since 20", text) and "hw " not in text
         assert "pump-1.bar is disconnected" in here.hw("values", "get", "pump-1.bar").good().err
 
         here.hw("restart", "pumps").good()
@@ -76,7 +85,30 @@ def test_each_failed_device_is_reported_acknowledged_and_silenced_on_its_own() -
         wait_for(lambda: {("AlertSolved", f"{PUMP}1"), ("AlertSolved", gateway)} <= set(receiver.alerts("/two")))
         assert open_alerts(here)[f"{PUMP}0"]["taken_by"]
         wait_for(lambda: f"{PUMP}1" not in open_alerts(here))
+        assert Client(here.home).call("GET", "/v1/devices?key=pump-0")["devices"][0]["last_readings"]
+        retired = Client(here.home).call("POST", "/v1/retirements", {"key": "pump-4", "last_at": polled["at"]})
+        assert retired["warnings"] == ["pump-4 has sent a record in the meantime, and returns with its next one"]
         assert "acknowledged by" in here.hw("alert", "ack", "pump-1").good().out, "it has ended unacknowledged"
+
+
+@pytest.mark.slow
+def test_the_console_shows_the_last_value_the_gateway_and_the_silence_of_a_dead_device() -> None:
+    with modbus_fleet(2) as fleet, http_server() as receiver, site() as here, chromium() as browser:
+        write_list(here, fleet)
+        here.up(PUMPS + alerts(receiver))
+        here.hw("console").good()
+        wait_for(lambda: states(here)["good"] == 3)
+        here.hw("alert", "silence", "pump-0", "--for", "1h").good()
+        fleet.garbage = dict.fromkeys(range(2), GARBAGE)
+        tab = new_tab(browser, Client(here.home).call("POST", "/v1/console/access", {"role": "operator"})["url"])
+        tab.open("devices")
+        rows = tab.page.get_by_role("main").get_by_role("article")
+        expect(rows.first).to_contain_text(re.compile("pump-0disconnectedlast value .*silenced until .*bar1.*since "))
+        expect(rows.last).to_contain_text(re.compile(r"spare.*bar2.*gateway 127\S+ is unavailable.*since "))
+        tab.picture("dead-devices")
+        rows.last.get_by_role("link", name="gateway alert, unacknowledged").click()
+        expect(tab.page.get_by_role("heading", level=1)).to_contain_text("gateway 127.0.0.1")
+        assert not tab.errors()
 
 
 @pytest.mark.slow

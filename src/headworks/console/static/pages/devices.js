@@ -5,7 +5,7 @@ import { alarmBadge, alertLink, incomplete } from "../alerts.js";
 import { loadAlerts } from "../connection.js";
 import { labelFilters, selectionOf, stateCounts } from "../device_filters.js";
 import { labelList, stateBadge } from "../device_state.js";
-import { age, count, h, head, linkTo, many, marked, measured, nothing, pager, searchField, short, span } from "../parts.js";
+import { age, count, h, head, linkTo, many, marked, measured, nothing, pager, searchField, short, span, time } from "../parts.js";
 import { trendsLink } from "../trends/state.js";
 
 const DEVICES = 30;
@@ -21,24 +21,29 @@ function readingOf(device, { field, value, unit, at, state }, alarms) {
     state !== "good" && (state === "bad" || state !== device.state) && stateBadge(state), device.at - at > LAGGING_S && h("small", {}, age(at))));
 }
 
-function failureOf({ reason, doubt }, alert) {
+function failureOf({ reason, doubt, since_at, gateway }, alert) {
   if (doubt) return h("p", { class: "soft small" }, `Unconfirmed: ${doubt}.`);
   const handling = alert?.silence ? "silenced" : alert?.taken_by ? `acknowledged by ${alert.taken_by}` : "unacknowledged";
-  return reason && h("p", { class: "reason" }, reason, alert && [" · ", h("a", { href: alertLink(alert.about) }, handling)]);
+  return reason && h("p", { class: "reason" }, reason, since_at && [" · since ", time(since_at)], alert && [" · ", h("a", { href: alertLink(alert.about) }, gateway ? `gateway alert, ${handling}` : handling)]);
 }
+
+/** The ID of the alert for a device's failure. That of an unreachable node is this server's own. */
+const alertOf = ({ alert, node }) => (alert && node && !alert.startsWith("node:") ? `${alert}@${node}` : alert);
 
 function row(view, device, alerts) {
   const { key, topic, stage, labels, state } = device;
-  const readings = device.readings.filter(({ field }) => !Object.hasOwn(labels, field));
+  const readings = (device.last_readings.length ? device.last_readings : device.readings).filter(({ field }) => !Object.hasOwn(labels, field));
   const alarms = alerts.filter((alert) => alert.reading?.topic === topic && [alert.key, alert.reading.key].includes(key));
-  const failure = alerts.find((alert) => alert.key === key && alert.about.startsWith(`device:${stage}:`) && alert.node === device.node);
+  const failure = alerts.find(({ about }) => about === alertOf(device));
+  const valued = readings.filter(({ value }) => value !== null), readAt = device.last_readings.length ? Math.max(...valued.map(({ at }) => at)) : device.at;
   const id = JSON.stringify([key, topic, stage, device.node]), name = key || short(stage);
   const expanded = view.keep("expanded", () => new Set()), isOpen = expanded.has(id), done = () => view.draw();
   const signals = readings.slice(0, READINGS).map(({ field }) => signalOf(device, field));
   return h("article", { class: `device is-${state}`, "data-key": id },
     h("div", { class: "what" }, h("h2", {}, h("a", { href: trendsLink(signals) }, marked(name, view.query.filter))),
-      h("p", { class: "meta" }, stateBadge(state), readings.some(({ value }) => value !== null) && age(device.at), device.node && h("span", {}, device.node), alarms.map(alarmBadge))),
-    h("div", { class: "readings" }, h("dl", { class: "figures" }, (isOpen ? readings : readings.slice(0, READINGS)).map((entry) => readingOf(device, entry, alarms))), failureOf(device, failure)),
+      h("p", { class: "meta" }, stateBadge(state), valued.length > 0 && h("span", {}, state === "disconnected" && "last value ", age(readAt)), device.node && h("span", {}, device.node),
+        device.silenced_until_at && h("span", {}, "silenced until ", time(device.silenced_until_at), ` by ${device.silenced_by}`), alarms.map(alarmBadge))),
+    h("div", { class: "readings" }, h("dl", { class: "figures" }, (isOpen ? readings : readings.slice(0, READINGS)).map((entry) => readingOf({ ...device, at: readAt }, entry, alarms))), failureOf(device, failure)),
     h("div", { class: "device-labels" }, labelList(labels)),
     h("button", { type: "button", class: "quiet", "aria-expanded": String(isOpen), onclick: () => { if (!expanded.delete(id)) expanded.add(id); done(); } },
       !isOpen && readings.length > READINGS ? `${count(readings.length - READINGS)} more` : "Details"),
@@ -53,7 +58,7 @@ export async function page(view) {
   const query = new URLSearchParams([...Object.entries({ search, state, order: "state", offset, limit: DEVICES }), ...selectors.map((selector) => ["label", selector])]);
   const response = await view.get(`v1/devices?${query}`);
   const { devices, total, omitted } = response, isFiltered = search || state || selectors.length > 0;
-  const { alerts = [] } = devices.length ? await loadAlerts({ keys: devices.map(({ key }) => key) }) : {};
+  const { alerts = [] } = devices.length ? await loadAlerts({ keys: [...new Set([...devices.map(({ key }) => key), ...devices.map(alertOf).filter(Boolean)])] }) : {};
   return [head("Devices", many(total, isFiltered ? "matching device" : "device"), searchField(view, "Search devices", "Name or label"), labelFilters(view, response.labels),
     selectors.length > 0 && silence({ selectors }, () => view.draw())),
   stateCounts(view, response.states),
