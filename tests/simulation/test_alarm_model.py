@@ -6,12 +6,13 @@ from random import Random
 
 import pytest
 
+from headworks.core.alarms.acknowledgements import coverage
 from headworks.core.alarms.alerts import event_data
 from headworks.foundation.durations import span
 from headworks.model.alarms.alerts import AlertAcknowledged
 from headworks.model.alarms.controls import AlertControlsChanged, Silence
 from headworks.streams.log.record_batch import Record
-from headworks.system.alarms.ended import acknowledge_ended, ended_alarms
+from headworks.system.alarms.ended import ended_alarms
 from support.alarm_plant import Plant, SystemProcess
 from support.sizes import seeds, size
 
@@ -125,7 +126,10 @@ class Night:
         if id in plant.system.controller.state.alerts:
             plant.system.controller.report(AlertAcknowledged(id, by))
         else:
-            acknowledge_ended(plant.system.watch.episodes.log, [id], by, "", plant.time)
+            log = plant.system.watch.episodes.log
+            covered = coverage(log, id, None)
+            for episode in filter(None, (*covered.earlier, covered.episode)):
+                log.acknowledge(episode, by, "", plant.time)
         for violation in pump.violations:
             violation.taken_by = violation.taken_by or by
 

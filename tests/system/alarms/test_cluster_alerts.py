@@ -134,7 +134,9 @@ def test_the_alarms_of_an_edge_node_are_handled_on_any_server() -> None:
         wait_for(lambda: len(notified()) >= 48, "the notifications")
         assert alarms(a)["p30"]["reading"]["value"] == 95 and sorted(alarms(a)) == keys
 
-        b.hw("alert", "ack", "rule:hot:p30@box", "--note", "from b").good()
+        b.hw("alert", "ack", alarms(box)["p30"]["episode"], "--note", "from b").good()
+        second = Client(a.home).call("POST", "/v1/alerts/rule:hot:p30@box", {"by": "bob"})
+        assert second["warning"].endswith("has acknowledged rule:hot:p30 first")
         assert alarms(box)["p30"]["note"] == "from b"
         box.hw("alert", "ack", "rule:hot:p02", "--note", "on site").good()
         wait_for(lambda: "on site" in a.hw("alert", "ls").out, "the acknowledgement of the edge node")

@@ -83,6 +83,7 @@ def test_an_operator_handles_devices_and_alarms_on_a_phone(plant: Waterworks, ph
     expect(acknowledge).to_be_in_viewport()
     phone.check_access()
     acknowledge.tap()  # the second
+    agree(phone)
     expect(main).to_contain_text("acknowledged by")
     phone.close_notices()
 
@@ -193,7 +194,11 @@ def test_silences_can_be_scheduled_and_alarms_acknowledged_in_bulk(plant: Waterw
     phone.open("overview?filter=pump-")
     page.get_by_role("button", name="Acknowledge all").click()
     agree(phone)
-    expect(page.get_by_role("button", name="Unacknowledge")).to_have_count(3)
+    unacknowledge = page.get_by_role("button", name="Unacknowledge", exact=True)
+    expect(unacknowledge).to_have_count(3)
+    unacknowledge.first.click()
+    assert agree(phone).endswith(" --release")
+    expect(unacknowledge).to_have_count(2)
     assert plant.get("/v1/alerts?all=1")["counts"]["unacknowledged"] > 0
 
 

@@ -9,6 +9,7 @@ from headworks.foundation.durations import span
 from headworks.names import short_names
 from headworks.operations.times import clock
 
+ACTIONS = {"withdrawn": "acknowledgement withdrawn", "unsilenced": "silence ended"}
 MESSAGES = {"alert": "sent to", "digest": "sent in a digest to", "recovery": "recovery sent to"}
 
 
@@ -30,8 +31,9 @@ def _steps(episode: AlertEpisode) -> Iterator[tuple[float, str]]:
         yield episode["peak_at"], f"{episode['reading']} peaked at {episode['peak']:.7g}{limit}"
     for item in episode["notified"]:
         yield item["at"], f"{MESSAGES.get(item['kind'], item['kind'])} {item['destination']}"
-    if episode["taken_at"]:
-        yield episode["taken_at"], f"acknowledged by {episode['taken_by']}: {episode['note']}".removesuffix(": ")
+    for action in episode["actions"]:
+        verb = ACTIONS.get(action["kind"], action["kind"])
+        yield action["at"], f"{verb} by {action['by']}: {action['note']}".removesuffix(": ")
     if ended_at := episode["resolved_at"]:
         yield ended_at, f"ended after {span(ended_at - episode['since_at'])} ({episode['outcome']})"
     for note in episode["notes"]:

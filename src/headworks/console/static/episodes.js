@@ -36,6 +36,9 @@ const STAGE_ALERTS = { stage: "outage of", "stage-warning": "warning of", gatewa
  * @property {string} taken_by
  * @property {number | null} taken_at
  * @property {string} note
+ * @property {string[]} acknowledged_by
+ * @property {number | null} acknowledged_at
+ * @property {{ at: number, by: string, kind: string, note: string }[]} actions
  * @property {Record<string, string>} labels
  * @property {{ at: number, by: string, text: string }[]} notes
  * @property {{ at: number, destination: string, kind: string }[]} notified
@@ -62,8 +65,11 @@ function exactSpan(seconds) {
 }
 
 /** @param {Episode} episode */
-function handledText({ taken_by, note, awaits_ack, silenced }) {
-  if (taken_by) return h("span", {}, `acknowledged by ${taken_by}`, note && `: ${note}`);
+function handledText({ acknowledged_by, taken_by, note, awaits_ack, silenced }) {
+  if (acknowledged_by.length) {
+    const text = `acknowledged by ${acknowledged_by.join(", ")}`;
+    return h("span", {}, text, note && `: ${note}`, !taken_by && " (no longer in effect)");
+  }
   if (awaits_ack) return h("span", { class: "warn" }, "not acknowledged");
   return silenced && h("span", {}, "silenced");
 }

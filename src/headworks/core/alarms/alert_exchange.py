@@ -72,7 +72,7 @@ def offer(state: State, local_node: str, *, is_server: bool = False) -> AlertExc
     acknowledgements = tuple(
         AlertAcknowledged(
             cluster_id(alert, local_node), alert.taken_by or local_node, alert.note, not alert.taken_by,
-            alert.taken_serial, alert.taken_at or alert.resumed_at,
+            alert.taken_serial, alert.taken_at or alert.resumed_at, alert.taken_episode,
         )
         for alert in state.alerts.values()
         if alert.taken_serial
@@ -129,7 +129,7 @@ def accepted_acknowledgements(
     """The newer acknowledgements, except those that were given for an earlier episode."""
     by_id = {cluster_id(alert, local_node): alert for alert in alerts.values()}
     for item in exchange.acknowledgements:
-        if (alert := by_id.get(item.about)) is None or item.serial <= alert.taken_serial:
+        if (alert := by_id.get(item.about)) is None or item.serial <= alert.taken_serial or item.is_outdated(alert):
             continue
         if item.released:
             is_current = bool(alert.taken_by)

@@ -270,11 +270,15 @@ def _record_recurrences(draft: Draft, event: AlertsSeen, now: Now) -> None:
 
 
 def acknowledge(draft: Draft, event: AlertAcknowledged, now: Now) -> None:
-    """Acknowledge an alert, which suppresses reminders, or withdraw the acknowledgement."""
+    """Acknowledge an alert, which suppresses reminders, or withdraw the acknowledgement. The first person stays."""
     alert = draft.alerts.get(event.about)
     if alert is None or (event.released and not alert.taken_by) or 0 < event.serial <= alert.taken_serial:
         return
-    alert = replace(alert, taken_serial=event.serial or max(int(now.wall * 1000), alert.taken_serial + 1))
+    is_second = not (event.released or event.serial) and alert.taken_by not in ("", event.by)
+    if is_second or event.is_outdated(alert):
+        return
+    serial = event.serial or max(int(now.wall * 1000), alert.taken_serial + 1)
+    alert = replace(alert, taken_serial=serial, taken_episode=event.episode)
     if event.released:
         resumed_at = max(alert.resumed_at, min(event.at, now.wall))  # a copy is sent again like its original
         updated = replace(alert, taken_by="", taken_at=0.0, note="", told_at=now.wall, resumed_at=resumed_at)

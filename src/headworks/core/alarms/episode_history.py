@@ -6,7 +6,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from headworks.model.alarms.episodes import Episode, EpisodeNote, Notified
+from headworks.model.alarms.episodes import Episode, EpisodeAction, EpisodeNote, Notified
 from headworks.model.cluster.merged_response import with_node_suffix
 
 
@@ -26,7 +26,8 @@ class AlertEpisode(AlertSummary):
 
     The `outcome` of a violation is `recovered`, `superseded`, `retired`, `rule changed`, `off hours` or `unknown`,
     and that of another alert `resolved`. `reading` is the expression that has crossed `limit`, and `peak` its worst
-    value. `note` is that of the acknowledgement.
+    value. `taken_by`, `taken_at` and `note` describe the current acknowledgement. `actions` is only ever appended to,
+    and `acknowledged_by` and `acknowledged_at` summarize it.
     """
 
     since_at: float
@@ -51,6 +52,9 @@ class AlertEpisode(AlertSummary):
     labels: dict[str, str] = {}
     notes: list[EpisodeNote] = []
     notified: list[Notified] = []
+    actions: list[EpisodeAction] = []
+    acknowledged_by: list[str] = []
+    acknowledged_at: float | None = None
 
 
 class AlertFrequency(AlertSummary):

@@ -10,7 +10,8 @@ from itertools import takewhile
 from msgspec.structs import replace
 
 from headworks.errors import Refused
-from headworks.model.alarms.episodes import NOTES_MAX, Episode, EpisodeNote, LogMarks
+from headworks.model.alarms.alerts import Alert
+from headworks.model.alarms.episodes import NOTES_MAX, Episode, EpisodeAction, EpisodeNote, LogMarks, united
 
 EPISODES_MAX = 50_000
 PRUNED_FRACTION = 0.1
@@ -77,6 +78,14 @@ class EpisodeLog:
             return []
         return [last, *takewhile(lambda episode: episode.alert_since_at == last.alert_since_at, earlier)]
 
+    def run_of(self, alert: Alert) -> list[Episode]:
+        """The episodes of an open alert, beginning with the current one. Empty until that is known."""
+        about = alert.problem.about
+        if (occurrence := alert.problem.occurrence) is not None:
+            return self.run_until(about, occurrence.serial)
+        latest = self.latest(about)
+        return [latest] if latest is not None and latest.resolved_at is None else []
+
     def awaiting(self, about: str) -> list[Episode]:
         """The episodes that still need an acknowledgement."""
         return [self.episodes[id] for id in sorted(self._awaiting.get(about, ()))]
@@ -92,13 +101,14 @@ class EpisodeLog:
         return list(takewhile(lambda episode: episode.revision > revision, reversed(self.episodes.values())))[::-1]
 
     def acknowledge(self, episode: Episode, by: str, note: str, at: float) -> Episode:
-        """An empty `by` withdraws the acknowledgement. The note of a replaced one becomes an ordinary note."""
-        notes = episode.notes
-        if episode.note and episode.note != note and len(notes) < NOTES_MAX:
-            notes = tuple(sorted((*notes, EpisodeNote(episode.taken_at or at, episode.taken_by, episode.note))))
+        """An empty `by` withdraws the acknowledgement. The previous one stays among the actions."""
         serial = max(episode.taken_serial + 1, int(at * 1000))
-        taken = replace(episode, taken_by=by, taken_at=at if by else None, note=note, taken_serial=serial, notes=notes)
-        return self.put(taken, at)
+        taken = replace(episode, taken_by=by, taken_at=at if by else None, note=note, taken_serial=serial)
+        return self.put(replace(taken, recorded_actions=episode.actions), at)
+
+    def add_action(self, episode: Episode, action: EpisodeAction, now: float) -> Episode:
+        """Repeating an action changes nothing."""
+        return self.put(replace(episode, recorded_actions=united(episode.actions, [action])), now)
 
     def add_note(self, episode: Episode, note: EpisodeNote) -> Episode:
         """Raises Refused at the limit."""
@@ -114,7 +124,8 @@ class EpisodeLog:
         chatter = {id for entries in self._by_alert.values() for _, id in entries[:-safe]}
 
         def worth(episode: Episode) -> tuple[bool, bool, bool, float]:
-            return episode.resolved_at is None, bool(episode.notes), episode.id not in chatter, episode.raised_at
+            has_notes = bool(episode.notes) or any(action.note for action in episode.recorded_actions)
+            return episode.resolved_at is None, has_notes, episode.id not in chatter, episode.raised_at
 
         excess = len(self.episodes) - int(limit * (1 - PRUNED_FRACTION))
         for episode in sorted(self.episodes.values(), key=worth)[:excess]:

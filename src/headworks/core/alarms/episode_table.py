@@ -14,7 +14,7 @@ TIME_MAX = 1e11  # another node may report any time
 
 def row_of(episode: AlertEpisode) -> list[Cell]:
     """Times are in UTC."""
-    notes = [f"{episode.taken_by}: {episode.note}"] if episode.note else []
+    notes = [f"{action.by}: {action.note}" for action in episode.actions if action.note]
     notes += [f"{note.by}: {note.text}" for note in episode.notes]
     return [
         _time(episode.since_at),
@@ -32,8 +32,8 @@ def row_of(episode: AlertEpisode) -> list[Cell]:
         episode.outcome,
         episode.silenced,
         " | ".join(dict.fromkeys(item.destination for item in episode.notified if item.kind != "recovery")),
-        episode.taken_by,
-        _time(episode.taken_at),
+        " | ".join(episode.acknowledged_by),
+        _time(episode.acknowledged_at),
         " | ".join(notes),
         episode.about,
         episode.id,

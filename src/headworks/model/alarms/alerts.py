@@ -80,6 +80,14 @@ class Alert(msgspec.Struct, frozen=True):
     is_untold: bool = False  # a new violation awaits its message
     is_recurrence: bool = False  # the message at `told_at` reports a new violation
     formerly: str = ""  # the ID of the acknowledged alert that it continues, by which destinations know it
+    taken_episode: int = 0  # the serial of the episode that was acknowledged, if it is known
+
+    @property
+    def episode_serial(self) -> int:
+        """The serial of its current episode; 0 if only another node can tell."""
+        if self.problem.occurrence:
+            return self.problem.occurrence.serial
+        return 0 if self.problem.shared else int(self.raised_at * 1000)
 
     @property
     def observed_at(self) -> float:
@@ -114,7 +122,8 @@ class Alert(msgspec.Struct, frozen=True):
         if problem.occurrence is None:
             return alert
         alert = replace(alert, is_untold=True)
-        if not self.taken_by or (problem.shared and self.taken_at > problem.occurrence.at):
+        is_covered = self.taken_at > problem.occurrence.at and not 0 < self.taken_episode < problem.occurrence.serial
+        if not self.taken_by or (problem.shared and is_covered):
             return alert
         serial, resumed_at = self.taken_serial + (not problem.shared), min(at, problem.occurrence.at)
         return replace(alert, taken_by="", taken_at=0.0, note="", taken_serial=serial, resumed_at=resumed_at)
@@ -158,3 +167,8 @@ class AlertAcknowledged(msgspec.Struct, frozen=True):
     released: bool = False
     serial: int = 0  # this and the time are set if another node has recorded it first
     at: float = 0.0
+    episode: int = 0  # the serial of the episode that the operator saw, if it is known
+
+    def is_outdated(self, alert: Alert) -> bool:
+        """Whether the alert, or the acknowledgement to be withdrawn, is that of a later episode."""
+        return 0 < self.episode < (alert.taken_episode if self.released else alert.episode_serial)

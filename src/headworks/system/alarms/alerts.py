@@ -185,6 +185,8 @@ class AlertWatch:
         findings = Findings(problems.values(), resolved, active, expired, replaced)
         ended_at = self._judge(alerts, findings, now)
         alerts = self._observed_alerts()
+        self.episodes.recording.record_silences(alerts.values(), active, expired, now.wall)
+        self.episodes.changed()
         self._release_rules(state)
         uptime_s = now.steady - self._started.steady
         restored = unconfirmed(alerts, self._started.wall, uptime_s)

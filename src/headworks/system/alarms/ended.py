@@ -1,6 +1,6 @@
 """The alarms that have ended without an acknowledgement. As in ISA-18.2, they stay listed until they get one."""
 
-from collections.abc import Container, Iterable
+from collections.abc import Container
 
 from headworks.core.alarms.episode_history import episode_shape
 from headworks.core.alarms.episode_log import EpisodeLog
@@ -19,20 +19,11 @@ def ended_alarms(log: EpisodeLog, open_alerts: Container[str], *, of_all_nodes: 
         if episode.about not in open_alerts and (of_all_nodes or not episode.node)
     ]
     ended.sort(key=lambda entry: (entry[0].severity != "critical", -entry[0].raised_at))
-    return sorted((_shape(*entry) for entry in ended[:ENDED_MAX]), key=urgency)
+    return sorted((ended_shape(*entry) for entry in ended[:ENDED_MAX]), key=urgency)
 
 
-def acknowledge_ended(log: EpisodeLog, ids: Iterable[str], by: str, note: str, now: float) -> list[AlertShape]:
-    """Acknowledge the ended episodes with the IDs of these alerts, and return the alarms that had any."""
-    shapes = []
-    for id in ids:
-        ended = [episode for episode in log.awaiting(id) if episode.resolved_at is not None]
-        if taken := [log.acknowledge(episode, by, note, now) for episode in ended]:
-            shapes.append(_shape(max(taken, key=lambda episode: episode.serial), len(taken)))
-    return shapes
-
-
-def _shape(episode: Episode, count: int) -> AlertShape:
+def ended_shape(episode: Episode, count: int) -> AlertShape:
+    """The entry for an episode that stands for `count` of them."""
     shown = episode_shape(episode)
     return AlertShape(
         shown.about, shown.text, shown.since_at, episode.raised_at, False, 0, shown.taken_by, shown.taken_at,

@@ -6,7 +6,7 @@ traffic. The decisions are in `core/alarms/alert_exchange.py`.
 """
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 
 import msgspec
 
@@ -60,6 +60,10 @@ class AlertReplication:
         peers = self._context.nodes.peers
         return [Unreachable(node, error.message, peers.is_edge(node)) for node, error in errors.items()]
 
+    async def fetch(self, nodes: Container[str]) -> None:
+        """Update the copies of these nodes' alerts now."""
+        await self._synchronize(nodes)
+
     async def commit(self, events: Iterable[AlertControlsChanged | AlertAcknowledged]) -> None:
         """Store the events in one turn of the loop. Raises Unavailable."""
         controller = self._context.controller
@@ -93,12 +97,12 @@ class AlertReplication:
     async def _turn(self) -> Round:
         return Round(await self._synchronize())
 
-    async def _synchronize(self) -> dict[str, Error]:
+    async def _synchronize(self, changed: Container[str] = ()) -> dict[str, Error]:
         """Exchange with the nodes that may differ from this one, and return their errors."""
         if not self._context.nodes.peers.managed:
             return {}
         async with self._lock:
-            due = self._due_exchanges()
+            due = self._due_exchanges(changed)
             requests = {node: Question("POST", PATH, msgspec.json.encode(offer)) for node, (offer, _) in due.items()}
             errors = await self._loop.send(requests, AlertExchange, self._receive)
             for node, (_, situation) in due.items():
@@ -106,7 +110,7 @@ class AlertReplication:
                     self._exchanged[node] = situation
             return errors
 
-    def _due_exchanges(self) -> dict[str, tuple[AlertExchange, object]]:
+    def _due_exchanges(self, changed: Container[str]) -> dict[str, tuple[AlertExchange, object]]:
         nodes, state = self._context.nodes, self._context.controller.state
         check_ins = nodes.apps.check_ins.mirror.values if nodes.apps is not None else {}
         own = alert_exchange.as_request(alert_exchange.offer(state, self.node, is_server=True))
@@ -124,7 +128,7 @@ class AlertReplication:
                 self.floods.setdefault(node, [])
             has_content = digest or offer != AlertExchange() or self.floods.get(node)
             is_followed = not nodes.peers.is_edge(node) and (node in self._announced or node in copies)
-            if (has_content or is_followed) and situation != self._exchanged.get(node):
+            if node in changed or ((has_content or is_followed) and situation != self._exchanged.get(node)):
                 due[node] = offer, situation
         return due
 

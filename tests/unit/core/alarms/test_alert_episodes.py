@@ -65,7 +65,8 @@ def test_without_chatter_the_oldest_episodes_are_deleted():
 def test_notes_are_limited_and_outlast_a_withdrawn_acknowledgement():
     log = log_of(episode(1, needs_ack=True))
     withdrawn = log.acknowledge(log.acknowledge(log.episodes["p1"], "ann", "valve", 5.0), "", "", 6.0)
-    assert withdrawn.notes == (NOTE,) and list(log.ended_unacknowledged()) == [(withdrawn, 1)]
+    assert [action.note for action in withdrawn.actions] == ["valve"]
+    assert list(log.ended_unacknowledged()) == [(withdrawn, 1)]
     with pytest.raises(Refused, match="at most"):
         log.add_note(replace(withdrawn, notes=(NOTE,) * NOTES_MAX), NOTE)
 

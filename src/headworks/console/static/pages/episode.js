@@ -26,6 +26,14 @@ const ENDINGS = {
 /** @type {Record<string, string>} */
 const MESSAGES = { alert: "Sent to ", digest: "Sent in a digest to ", recovery: "Recovery sent to " };
 
+/** @type {Record<string, string>} */
+const ACTIONS = {
+  acknowledged: "Acknowledged by ",
+  withdrawn: "Acknowledgement withdrawn by ",
+  silenced: "Silenced by ",
+  unsilenced: "Silence ended by ",
+};
+
 /**
  * @typedef {import("../episodes.js").Episode} Episode
  * @typedef {import("../view.js").View} View
@@ -40,10 +48,12 @@ const MESSAGES = { alert: "Sent to ", digest: "Sent in a digest to ", recovery: 
 const fact = (name, value, detail) => h("div", {}, h("dt", {}, name), h("dd", {}, value, h("p", {}, detail)));
 
 /** @param {Episode} episode */
-function acknowledgementFact({ taken_by, taken_at, raised_at, awaits_ack, silenced }) {
-  if (!taken_by) return fact("Acknowledged", h("b", { class: awaits_ack && "warn" }, "No"), silenced && "silenced");
-  const delay_s = (taken_at ?? 0) - raised_at;
-  return fact("Acknowledged", taken_by, delay_s < 0 ? "for an earlier violation" : `after ${span(delay_s)}`);
+function acknowledgementFact({ acknowledged_by, acknowledged_at, taken_by, raised_at, awaits_ack, silenced }) {
+  if (!acknowledged_at)
+    return fact("Acknowledged", h("b", { class: awaits_ack && "warn" }, "No"), silenced && "silenced");
+  const delay_s = acknowledged_at - raised_at;
+  const delay = delay_s < 0 ? "for an earlier violation" : `after ${span(delay_s)}`;
+  return fact("Acknowledged", acknowledged_by.join(", "), taken_by ? delay : `${delay}; no longer in effect`);
 }
 
 /**
@@ -94,7 +104,12 @@ function course(episode, unit) {
       text: ["Peak of ", bold(measured(episode.peak, unit))],
     },
     ...messages(episode).map(({ at, kind, names }) => ({ at, text: [MESSAGES[kind], bold(names.sort().join(", "))] })),
-    { at: episode.taken_at, look: "person", text: ["Acknowledged by ", bold(episode.taken_by)], quote: episode.note },
+    ...episode.actions.map(({ at, by, kind, note }) => ({
+      at,
+      look: "person",
+      text: [ACTIONS[kind], bold(by)],
+      quote: note,
+    })),
     { at: episode.resolved_at, look: "ended", text: ENDINGS[episode.outcome] ?? "Ended" },
     ...episode.notes.map(({ at, by, text }) => ({ at, look: "person", text: ["Note by ", bold(by)], quote: text })),
   ];

@@ -1,11 +1,12 @@
 """The endpoint that acknowledges many alerts at once. Servers also forward acknowledgements to it."""
 
+from msgspec.structs import replace
+
 from headworks.system.api.alarms.alerts import (
     Acknowledged,
     Acknowledgements,
     acknowledge_ids,
     author_and_note,
-    local_id,
     redacted,
 )
 from headworks.system.api.context import ApiContext
@@ -18,6 +19,5 @@ async def acknowledge_many(context: ApiContext, http: Http) -> Acknowledged:
     """Acknowledge several alerts by their IDs."""
     body = await body_of(http, Acknowledgements)
     by, note = await author_and_note(http, body.by, body.note)
-    ids = list(dict.fromkeys(local_id(context, id) for id in body.alerts))
-    response = await acknowledge_ids(context, Acknowledgements(note, body.release, by, ids))
+    response = await acknowledge_ids(context, replace(body, by=by, note=note))
     return await redacted(context, response) if calling_node(http) else response

@@ -5,8 +5,8 @@ as `shop/pump` for the name of a unit. `core/alarms/alerts.py` decides when a pr
 """
 
 import asyncio
+import re
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 from typing import Annotated
 from urllib.parse import unquote
 
@@ -14,13 +14,15 @@ import msgspec
 from msgspec.structs import replace
 
 from headworks import names
+from headworks.core.alarms.acknowledgements import Coverage, coverage, has_recurred
 from headworks.core.alarms.alert_exchange import AlertExchange
 from headworks.core.alarms.alerts import complete_groups
 from headworks.core.alarms.episode_log import EpisodeLog
-from headworks.errors import Error, NotFound, Refused
+from headworks.errors import Conflict, Error, NotFound, Refused
 from headworks.foundation.redact import MARK
 from headworks.model.alarms.alerts import Alert, AlertAcknowledged
 from headworks.model.alarms.controls import NOTE_CHARS_MAX, silences_in
+from headworks.model.alarms.episodes import ACKNOWLEDGED, WITHDRAWN, EpisodeAction
 from headworks.model.alarms.rules import AlarmDetail, rule_unit, split_alarm_id
 from headworks.model.cluster.merged_response import Unreachable, with_node_suffix
 from headworks.model.health.conditions import Kind
@@ -28,7 +30,7 @@ from headworks.model.signals.devices import split_device_id
 from headworks.model.state import State
 from headworks.names import on_node, short, short_names, split_node, unit_of
 from headworks.system.alarms import replication
-from headworks.system.alarms.ended import acknowledge_ended, ended_alarms
+from headworks.system.alarms.ended import ended_alarms, ended_shape
 from headworks.system.alarms.redaction import without_secrets
 from headworks.system.alarms.rule_conditions import is_evaluating
 from headworks.system.alarms.shapes import (
@@ -53,6 +55,7 @@ __all__ = ["AlertShape", "alert_for"]
 
 EXPLAINED_MAX = 10  # alerts that include their last output
 LISTED_MAX = 100_000
+_EPISODE_ID = re.compile("[0-9a-f]{12}")
 
 
 class Alerts(msgspec.Struct, frozen=True):
@@ -68,21 +71,27 @@ class Alerts(msgspec.Struct, frozen=True):
     schema: str = "hw.alerts/1"
 
 
-class Acknowledgement(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/alerts/{about}. `release` withdraws the acknowledgement.
-
-    `by` is the user on whose behalf a program such as the console sends the request.
-    """
-
+class _Request(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     note: str = ""
     release: bool = False
     by: str = ""
 
 
-class Acknowledgements(Acknowledgement, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/acknowledgements."""
+class Acknowledgement(_Request, frozen=True):
+    """Body of POST /v1/alerts/{about}. `release` withdraws the acknowledgement.
+
+    `by` is the user on whose behalf a program such as the console sends the request. With the `episode` that the user
+    saw, the request never affects a later one.
+    """
+
+    episode: str = ""
+
+
+class Acknowledgements(_Request, frozen=True):
+    """Body of POST /v1/acknowledgements. `episodes` has the episode that the user saw, by the ID of its alert."""
 
     alerts: Annotated[list[str], msgspec.Meta(max_length=LISTED_MAX)] = []
+    episodes: Annotated[dict[str, str], msgspec.Meta(max_length=LISTED_MAX)] = {}
 
 
 class Acknowledged(msgspec.Struct, frozen=True):
@@ -136,29 +145,43 @@ async def _with_other_nodes(context: ApiContext, own: list[AlertShape]) -> Alert
 
 @endpoint("POST", "/v1/alerts/{about:path}", role="responder", body=Acknowledgement)
 async def acknowledge(context: ApiContext, http: Http) -> AlertShape:
-    """Acknowledge an alert, which stops its reminders."""
+    """Acknowledge an alert, which stops its reminders. `about` may also be the ID of an episode."""
     body = await body_of(http, Acknowledgement)
     by, note = await author_and_note(http, body.by, body.note)
     subject = await original_id(context, local_id(context, http.path_params["about"]))
-    name, node = split_node(subject)
     log = await context.alerts.current_episodes()
-    awaiting = [
-        episode.about
-        for episode, _ in log.ended_unacknowledged()
-        if subject in (episode.about, short_names(episode.about))
-    ]
-    if awaiting:
-        subject = awaiting[0]
-    elif not node and split_alarm_id(name)[0] and name not in context.controller.state.alerts:
-        subject = await _alarm_on_other_node(context, name)
-    elif node not in context.nodes.peers.managed:
-        ended = [episode.about for episode, _ in log.ended_unacknowledged() if not episode.node]
-        subject = _resolve_subject(context.controller.state, subject, ended)
-    elif ":" not in name and "/" not in name:
-        subject = names.DEFAULT_APP + subject
-    if not (acknowledged := await acknowledge_ids(context, Acknowledgements(note, body.release, by, [subject]))).alerts:
-        raise _not_found(subject)
-    return acknowledged.alerts[0]
+    if _EPISODE_ID.fullmatch(subject) and subject not in log.episodes:
+        await context.alerts.episode_replication.synchronize(context.nodes.peers.managed)
+    episode = body.episode
+    if subject in log.episodes:
+        episode = subject
+    if episode in log.episodes and subject in (episode, short(log.episodes[episode].about)):
+        subject = log.episodes[episode].about
+    elif not episode:
+        subject = await _subject_named(context, log, subject)
+    request = Acknowledgements(note, body.release, by, [subject], {subject: episode} if episode else {})
+    acknowledged = await acknowledge_ids(context, request)
+    if acknowledged.alerts:
+        return acknowledged.alerts[0]
+    if episode:
+        text = f"cannot change the acknowledgement of {short(subject)[:200]}: it is not open with this episode"
+        hint = "nothing was changed; it may have ended or occurred again, or its node is unreachable"
+        raise Conflict(text, hint=hint, code="episode_not_open")
+    raise _not_found(subject)
+
+
+async def _subject_named(context: ApiContext, log: EpisodeLog, subject: str) -> str:
+    """The ID of the open or unacknowledged alert that a user has named."""
+    name, node = split_node(subject)
+    ended = [episode.about for episode, _ in log.ended_unacknowledged()]
+    if awaiting := [about for about in ended if subject in (about, short_names(about))]:
+        return awaiting[0]
+    if not node and split_alarm_id(name)[0] and name not in context.controller.state.alerts:
+        return await _alarm_on_other_node(context, name)
+    if node not in context.nodes.peers.managed:
+        own = [about for about in ended if not split_node(about)[1]]
+        return _resolve_subject(context.controller.state, subject, own)
+    return subject if ":" in name or "/" in name else names.DEFAULT_APP + subject
 
 
 @endpoint("POST", replication.PATH, role="admin", body=AlertExchange, nodes=True)
@@ -170,43 +193,117 @@ async def exchange_alerts(context: ApiContext, http: Http) -> AlertExchange:
 
 
 async def acknowledge_ids(context: ApiContext, request: Acknowledgements) -> Acknowledged:
-    """Update this node's alerts, copies included, and the originals. An offline node gets it from the copy later."""
-    request = replace(request, alerts=[await original_id(context, id) for id in request.alerts])
-    selected = set(request.alerts)
-    await context.alerts.replication.commit(
-        AlertAcknowledged(id, request.by, request.note, request.release)
-        for id, alert in context.controller.state.alerts.items()
-        if id in selected or (alert.problem.group and alert.problem.group in selected)
-    )
-    stored = filter(None, map(context.controller.state.alerts.get, request.alerts))
-    shapes = {alert.about: alert for alert in (*_current_shapes(context, stored), *await _forward(context, request))}
-    log, now = await context.alerts.current_episodes(), context.clock.now().wall
-    if not request.release and (
-        ended := acknowledge_ended(log, _without_own_alert(context, selected), request.by, request.note, now)
-    ):
+    """The node of each alert decides. If it does not respond, it gets the change from this node's copy later."""
+    seen = {await original_id(context, local_id(context, id)): request.episodes.get(id, "") for id in request.alerts}
+    shapes = {alert.about: alert for alert in await _forward(context, request, seen)}
+    if shapes:
+        await context.alerts.replication.fetch({alert.node for alert in shapes.values()})
+        await context.alerts.episode_replication.synchronize({alert.node for alert in shapes.values()})
+    remaining = {id: episode for id, episode in seen.items() if id not in shapes}
+    shapes |= {alert.about: alert for alert in await _acknowledge_here(context, request, remaining)}
+    return Acknowledged(list(shapes.values()), [id for id in seen if id not in shapes])
+
+
+async def _acknowledge_here(context: ApiContext, request: Acknowledgements, seen: dict[str, str]) -> list[AlertShape]:
+    """Change the open alerts first, and then the episodes that have not followed them."""
+    log = await context.alerts.current_episodes()
+    before = context.controller.state.alerts
+    if not request.episodes:  # a request that names episodes also lists the members of a flood
+        members = {id: "" for id, alert in before.items() if alert.problem.group and alert.problem.group in seen}
+    else:
+        members = {}
+    chosen = {id: coverage(log, id, before.get(id), episode) for id, episode in (members | seen).items()}
+    await context.alerts.replication.commit(filter(None, (_event(request, covered) for covered in chosen.values())))
+    log = await context.alerts.current_episodes()
+    after = context.controller.state.alerts
+    now = context.clock.now().wall
+    open_alerts, ended = list[Alert](), list[AlertShape]()
+    for id, first in chosen.items():
+        covered = coverage(log, id, after.get(id), first.episode.id) if first.episode else first
+        if not request.release:
+            _record_acknowledgement(log, request, covered, now)
+        elif covered.episode and covered.alert and first.alert and first.alert.taken_by:
+            log.add_action(covered.episode, EpisodeAction(now, request.by, WITHDRAWN, request.note), now)
+        if id not in seen:
+            continue
+        if covered.alert and id in after:
+            open_alerts.append(after[id])
+        elif covered.episode and not request.release:
+            ended.append(ended_shape(log.episodes[covered.episode.id], 1 + len(covered.earlier)))
+    if ended:
         await context.alerts.episodes.commit()
-        shapes = {alert.about: alert for alert in ended} | shapes
-    return Acknowledged(list(shapes.values()), [id for id in request.alerts if id not in shapes])
+    else:  # the alerts are stored, so a history that is not writable is no failure
+        await context.alerts.episodes.save()
+    return [_with_warning(alert, request, log) for alert in (*_current_shapes(context, open_alerts), *ended)]
 
 
-def _without_own_alert(context: ApiContext, ids: Iterable[str]) -> list[str]:
-    """The episodes of this node's open alerts follow those alerts."""
-    return [id for id in ids if split_node(id)[1] or id not in context.controller.state.alerts]
+def _event(request: Acknowledgements, covered: Coverage) -> AlertAcknowledged | None:
+    if (alert := covered.alert) is None:
+        return None
+    note = request.note if request.release else request.note or alert.note
+    serial = alert.episode_serial or (covered.episode.serial if covered.episode else 0)
+    return AlertAcknowledged(alert.problem.about, request.by, note, request.release, episode=serial)
 
 
-async def _forward(context: ApiContext, request: Acknowledgements) -> list[AlertShape]:
-    by_node = dict[str, list[str]]()
-    for subject, node in map(split_node, request.alerts):
-        by_node.setdefault(node, []).append(subject)
-    requests = {
-        node: Question("POST", "/v1/acknowledgements", msgspec.json.encode(replace(request, alerts=by_node[node])))
-        for node in by_node.keys() & context.nodes.peers.managed
-    }
-    shapes = list[AlertShape]()
-    for node, response in (await context.nodes.peers.ask_all(requests)).items():
-        with suppress(Error):
-            shapes += [_of_node(alert, node) for alert in decode_response(node, response, Acknowledged).alerts]
-    return shapes
+def _record_acknowledgement(log: EpisodeLog, request: Acknowledgements, covered: Coverage, now: float) -> None:
+    """A second person is added to the record, but does not replace the first."""
+    if (seen := covered.episode) is None:
+        return
+    first = (covered.alert or seen).taken_by
+    at = covered.alert.taken_at if covered.alert and first == request.by else now
+    for episode in covered.earlier:
+        log.acknowledge(episode, request.by, request.note, at)
+    if seen.taken_by or first not in ("", request.by):
+        log.add_action(seen, EpisodeAction(at, request.by, ACKNOWLEDGED, request.note), now)
+    else:
+        log.acknowledge(seen, request.by, request.note, at)
+
+
+def _with_warning(alert: AlertShape, request: Acknowledgements, log: EpisodeLog) -> AlertShape:
+    name = short(unquote(alert.about))
+    if alert.state == "ended" and has_recurred(log, log.episodes[alert.episode]):
+        return replace(alert, warning=f"{name} has occurred again, and the new episode is not acknowledged")
+    if alert.taken_by not in ("", request.by):
+        return replace(alert, warning=f"{alert.taken_by} has acknowledged {name} first")
+    return alert
+
+
+async def _forward(context: ApiContext, request: Acknowledgements, seen: dict[str, str]) -> list[AlertShape]:
+    """A node with 0.6.0 refuses `episodes`, so it gets the alerts that have no later episode, as far as is known."""
+    responses = await _ask_nodes(context, request, seen)
+    refusing = {node for node, response in responses.items() if isinstance(response, Refused)}
+    if refusing and request.episodes:
+        await context.alerts.episode_replication.synchronize(refusing)
+        log = context.alerts.episodes.log
+        current = {
+            id: ""
+            for id, episode in seen.items()
+            if split_node(id)[1] in refusing and episode in ("", (latest := log.latest(id)) and latest.id)
+        }
+        responses |= await _ask_nodes(context, request, current)
+    acknowledged = {node: response for node, response in responses.items() if not isinstance(response, Error)}
+    return [_of_node(alert, node) for node, response in acknowledged.items() for alert in response.alerts]
+
+
+async def _ask_nodes(
+    context: ApiContext, request: Acknowledgements, seen: dict[str, str]
+) -> dict[str, Acknowledged | Error]:
+    by_node = dict[str, dict[str, str]]()
+    for id, episode in seen.items():
+        subject, node = split_node(id)
+        by_node.setdefault(node, {})[subject] = episode
+    questions = {}
+    for node in by_node.keys() & context.nodes.peers.managed:
+        episodes = {subject: episode for subject, episode in by_node[node].items() if episode}
+        body = replace(request, alerts=list(by_node[node]), episodes=episodes)
+        questions[node] = Question("POST", "/v1/acknowledgements", msgspec.json.encode(body))
+    responses = dict[str, Acknowledged | Error]()
+    for node, response in (await context.nodes.peers.ask_all(questions)).items():
+        try:
+            responses[node] = decode_response(node, response, Acknowledged)
+        except Error as error:
+            responses[node] = error
+    return responses
 
 
 async def author_and_note(http: Http, by: str, note: str) -> tuple[str, str]:
@@ -262,11 +359,7 @@ def _current_texts(context: ApiContext) -> dict[str, str]:
 
 
 def _with_episode(shown: AlertShape, alert: Alert, log: EpisodeLog) -> AlertShape:
-    if (occurrence := alert.problem.occurrence) is not None:
-        run = log.run_until(shown.about, occurrence.serial)
-    else:
-        run = [latest] if (latest := log.latest(shown.about)) and latest.resolved_at is None else []
-    if not run:
+    if not (run := log.run_of(alert)):
         return shown
     episode = run[0]
     return replace(

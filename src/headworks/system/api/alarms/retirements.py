@@ -16,18 +16,25 @@ from headworks.model.alarms.controls import (
 from headworks.model.alarms.rules import split_alarm_id
 from headworks.model.cluster.merged_response import Unreachable
 from headworks.model.signals.devices import split_device_id
+from headworks.signals.search import Device, DeviceFilter, select
 from headworks.system.api.alarms.alerts import author_and_note
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.api.forwarding.other_nodes import query_nodes
 from headworks.system.api.request_body import body_of
+from headworks.system.api.signals.devices import PAGE, Devices
 
 
 class NewRetirement(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/retirements. `key` is a record's key, or the value of a rule's `by`."""
+    """Body of POST /v1/retirements. `key` is a record's key, or the value of a rule's `by`.
+
+    `last_at` is the time of the device's latest record as the user saw it.
+    """
 
     key: Pattern
     note: str = ""
     by: str = ""
+    last_at: float | None = None
 
 
 class RetiredDevice(msgspec.Struct, frozen=True):
@@ -36,6 +43,7 @@ class RetiredDevice(msgspec.Struct, frozen=True):
     key: str
     alerts: list[str]
     unreachable: list[Unreachable]
+    warnings: list[str] = []
     schema: str = "hw.retirement/1"
 
 
@@ -50,6 +58,30 @@ async def retire(context: ApiContext, http: Http) -> RetiredDevice:
         raise Refused(text, hint="set `forget_after` in the rules")
     retirement = Retirement(secrets.token_hex(6), body.key, now, by, note, context.alerts.replication.scope)
     alerts = [id for id in state.alerts if body.key in (split_alarm_id(id)[1], split_device_id(id)[1])]
-    return RetiredDevice(
-        body.key, alerts, await context.alerts.replication.publish(AlertControlsChanged(retirements=(retirement,)))
-    )
+    warnings = await _warnings(context, body, has_alerts=bool(alerts))
+    unreachable = await context.alerts.replication.publish(AlertControlsChanged(retirements=(retirement,)))
+    return RetiredDevice(body.key, alerts, unreachable, warnings)
+
+
+async def _warnings(context: ApiContext, body: NewRetirement, *, has_alerts: bool) -> list[str]:
+    """Whether the device has sent a record that the user has not seen, or has not returned since a retirement."""
+    retirements = context.controller.state.alert_controls.retirements.values()
+    previous = max((item for item in retirements if item.key == body.key), key=lambda item: item.at, default=None)
+    if previous is None and body.last_at is None:
+        return []
+    devices = await _devices_with_key(context, body.key)
+    sent_at = [device.at for device in devices if device.state != "disconnected"]
+    if body.last_at is not None and any(at > body.last_at for at in sent_at):
+        return [f"{body.key} has sent a record in the meantime, and returns with its next one"]
+    if previous is not None and not (devices or has_alerts):
+        age_s = max(0.0, context.clock.now().wall - previous.at)
+        return [f"{body.key} was already retired by {previous.by} {span(age_s)} ago"]
+    return []
+
+
+async def _devices_with_key(context: ApiContext, key: str) -> list[Device]:
+    queries = {node: [("key", key)] for node in context.nodes.peers.managed}
+    responses = await query_nodes(context, "/v1/devices", queries, Devices)
+    devices = select(context.unit_data.devices, DeviceFilter(keys=[key]), slice(PAGE)).devices
+    devices += [device for response in responses.found.values() for device in response.devices]
+    return [device for device in devices if device.key == key]
