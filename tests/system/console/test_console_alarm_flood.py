@@ -113,7 +113,7 @@ def test_a_flood_is_acknowledged_without_the_alarms_that_arrive_meanwhile(here: 
     assert len(pumps) == 201
     assert {key for key, alert in pumps.items() if not alert["taken_by"]} == {"pump-late", "pump-7"}
 
-    page.get_by_role("button", name="Unacknowledged").click()
+    page.get_by_role("button", name="New 2", exact=True).click()
     rows = page.get_by_role("region", name="Alerts", exact=True).get_by_role("article")
     expect(rows).to_have_count(2)
     rows.filter(has_text="pump-late").get_by_role("button", name="Acknowledge").click()

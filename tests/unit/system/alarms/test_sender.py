@@ -64,7 +64,7 @@ def test_a_device_cannot_mention_or_link_through_apprise(tmp_path):
     with http_server() as chat:
         url = f"apprise:{chat.url.replace('http', 'mmost')}/token"
         sender.send(tmp_path, url, message(tmp_path, "@channel [a](http://b)"), set())
-    assert chat.posts[0].body["text"].splitlines()[-2:] == ["@\u200bchannel [a]\u200b(http:\u200b//b)", LINK]
+    assert chat.posts[0].body["text"].splitlines()[-3:-1] == ["@\u200bchannel [a]\u200b(http:\u200b//b)", LINK]
 
 
 def test_a_message_that_apprise_skips_is_not_delivered(tmp_path, monkeypatch):
@@ -99,7 +99,7 @@ def test_apprise_sends_to_the_url_in_a_file(tmp_path):
         sender.send(tmp_path, url, message(tmp_path, "pump.one is hot"), set())
         (post,) = receiver.posts
         assert (post.path, post.body["type"]) == ("/token", "failure")
-        assert post.body["message"].splitlines() == ["pump.one is hot", LINK]
+        assert post.body["message"].splitlines() == ["pump.one is hot", LINK, "since 1970-01-01 00:00:01 UTC"]
         receiver.filtered = [b"pump"]
         with pytest.raises(Undelivered, match="could not deliver"):
             sender.send(tmp_path, url, message(tmp_path), set())

@@ -204,10 +204,15 @@ async def acknowledge_ids(context: ApiContext, request: Acknowledgements) -> Ack
     return Acknowledged(list(shapes.values()), [id for id in seen if id not in shapes])
 
 
-async def _acknowledge_here(context: ApiContext, request: Acknowledgements, seen: dict[str, str]) -> list[AlertShape]:
-    """Change the open alerts first, and then the episodes that have not followed them."""
+async def _acknowledge_here(
+    context: ApiContext, request: Acknowledgements, seen: dict[str, str], *, has_ended: bool = False
+) -> list[AlertShape]:
+    """Change the open alerts first, and then the episodes that have not followed them.
+
+    `has_ended`: the copies of the alerts may be outdated, and stay unchanged.
+    """
     log = await context.alerts.current_episodes()
-    before = context.controller.state.alerts
+    before = {} if has_ended else context.controller.state.alerts
     if not request.episodes:  # a request that names episodes also lists the members of a flood
         members = {id: "" for id, alert in before.items() if alert.problem.group and alert.problem.group in seen}
     else:
@@ -215,7 +220,7 @@ async def _acknowledge_here(context: ApiContext, request: Acknowledgements, seen
     chosen = {id: coverage(log, id, before.get(id), episode) for id, episode in (members | seen).items()}
     await context.alerts.replication.commit(filter(None, (_event(request, covered) for covered in chosen.values())))
     log = await context.alerts.current_episodes()
-    after = context.controller.state.alerts
+    after = {} if has_ended else context.controller.state.alerts
     now = context.clock.now().wall
     open_alerts, ended = list[Alert](), list[AlertShape]()
     for id, first in chosen.items():
@@ -269,20 +274,23 @@ def _with_warning(alert: AlertShape, request: Acknowledgements, log: EpisodeLog)
 
 
 async def _forward(context: ApiContext, request: Acknowledgements, seen: dict[str, str]) -> list[AlertShape]:
-    """A node with 0.6.0 refuses `episodes`, so it gets the alerts that have no later episode, as far as is known."""
+    """A node with 0.6.0 refuses `episodes`, so this server decides with its history, and sends only the IDs."""
     responses = await _ask_nodes(context, request, seen)
     refusing = {node for node, response in responses.items() if isinstance(response, Refused)}
+    shapes = list[AlertShape]()
     if refusing and request.episodes:
         await context.alerts.episode_replication.synchronize(refusing)
-        log = context.alerts.episodes.log
-        current = {
-            id: ""
-            for id, episode in seen.items()
-            if split_node(id)[1] in refusing and episode in ("", (latest := log.latest(id)) and latest.id)
-        }
+        current, earlier = dict[str, str](), dict[str, str]()
+        for id in (id for id in seen if split_node(id)[1] in refusing):
+            latest = context.alerts.episodes.log.latest(id)
+            if not seen[id] or (latest is not None and latest.id == seen[id]):
+                current[id] = ""
+            else:
+                earlier[id] = seen[id]
         responses |= await _ask_nodes(context, request, current)
+        shapes += await _acknowledge_here(context, request, earlier, has_ended=True)
     acknowledged = {node: response for node, response in responses.items() if not isinstance(response, Error)}
-    return [_of_node(alert, node) for node, response in acknowledged.items() for alert in response.alerts]
+    return shapes + [_of_node(alert, node) for node, response in acknowledged.items() for alert in response.alerts]
 
 
 async def _ask_nodes(
