@@ -153,7 +153,7 @@ def test_an_action_continues_after_an_expired_session(tab: Tab, platform: Platfo
     dialog_of(tab).get_by_role("button", name="Run", exact=True).click()
     login = tab.page.get_by_role("dialog", name="Log in")
     _, answer = platform.call("POST", "/v1/console/access", {"name": "alice"})
-    login.get_by_label("Or enter a token").fill(answer["secret"])
+    login.get_by_label("Login link or token").fill(answer["secret"])
     login.get_by_role("button", name="Log in").click()
     expect(results(tab)).to_contain_text("greet finished")
     assert count_runs(platform, "greet") == before + 1
