@@ -95,6 +95,9 @@ class AlertEpisode(TypedDict):
     labels: dict[str, str]
     notes: list[EpisodeNote]
     notified: list[Notified]
+    actions: list[EpisodeAction]
+    acknowledged_by: list[str]
+    acknowledged_at: float | None
 
 class AlertFrequency(TypedDict):
     about: str
@@ -141,6 +144,7 @@ class AlertShape(TypedDict):
     headline: str
     occurrences: int
     resolved_at: float | None
+    warning: NotRequired[str]
 
 class AlertTable(TypedDict):
     columns: list[str]
@@ -277,6 +281,16 @@ class ConfirmedLocation(TypedDict):
     node: str
     schema: str
 
+class Coverage(TypedDict):
+    alerts: Covered
+    devices: Covered
+    rules: Covered
+    units: Covered
+
+class Covered(TypedDict):
+    names: list[str]
+    count: int
+
 class CredentialShape(TypedDict):
     id: str
     kind: str
@@ -314,6 +328,12 @@ class Device(TypedDict):
     shared_topic: str
     kind: str
     doubt: str
+    since_at: float | None
+    alert: str
+    gateway: str
+    last_readings: list[DeviceReading]
+    silenced_by: str
+    silenced_until_at: float | None
 
 class DeviceGroup(TypedDict):
     keys: list[str]
@@ -362,6 +382,12 @@ class EntryShape(TypedDict):
     key: str
     revision: int
     size_bytes: int
+
+class EpisodeAction(TypedDict):
+    at: float
+    by: str
+    kind: str
+    note: str
 
 class EpisodeNote(TypedDict):
     at: float
@@ -943,6 +969,7 @@ class RetiredDevice(TypedDict):
     key: str
     alerts: list[str]
     unreachable: list[Unreachable]
+    warnings: list[str]
     schema: str
 
 class Route(TypedDict):
@@ -1079,6 +1106,14 @@ class SettingChange(TypedDict):
     warning: str
     from_recipe: bool
 
+class SilencePreview(TypedDict):
+    title: str
+    pattern: str
+    labels: list[str]
+    coverage: Coverage
+    warning: str
+    schema: str
+
 class SilenceShape(TypedDict):
     id: str
     pattern: str
@@ -1090,6 +1125,7 @@ class SilenceShape(TypedDict):
     node: str
     state: str
     labels: list[str]
+    ended_by: str
 
 class Silences(TypedDict):
     silences: list[SilenceShape]
@@ -1139,6 +1175,7 @@ class StoredSilence(TypedDict):
     silence: SilenceShape
     unreachable: list[Unreachable]
     warning: str
+    coverage: Coverage | None
     schema: str
 
 class TargetResult(TypedDict):
@@ -1309,6 +1346,7 @@ class Value(TypedDict):
 
 class Values(TypedDict):
     values: list[Value]
+    total: NotRequired[int]
     schema: str
 
 class VolumeList(TypedDict):

@@ -34,7 +34,7 @@ _FILTERS: dict[str, Callable[[Entry], bool]] = {
 
 
 class AlertQuery(msgspec.Struct, frozen=True):
-    """`filter` has search terms, and `keys` selects the alarms of these devices."""
+    """`filter` has search terms, and `keys` selects alerts by device or ID."""
 
     filter: str = ""
     show: Literal["all", "critical", "unacknowledged", "silenced"] = "all"
@@ -50,7 +50,7 @@ class AlertQuery(msgspec.Struct, frozen=True):
 
     def _has_key(self, entry: Entry) -> bool:
         return not self.keys or not self.keys.isdisjoint(
-            (entry.get("key", ""), (entry.get("reading") or {}).get("key"))
+            (entry.get("key", ""), entry["about"], (entry.get("reading") or {}).get("key"))
         )
 
 

@@ -104,9 +104,12 @@ def with_record(device: Device, record: LatestRecord) -> Device:
     newer = readings_of(record, DeviceUpdate("", 0, device.topic, device.source, units, []))
     readings = {reading.field: reading for reading in (*device.readings, *newer)}
     listed = list(readings.values())[:READINGS_MAX]
-    return replace(device, at=record.time_ms / 1000, quality=quality_of(record.value), readings=listed)
+    return replace(
+        device, at=record.time_ms / 1000, quality=quality_of(record.value), readings=listed, last_readings=[]
+    )
 
 
 def _unreachable(device: Device, node: str) -> Device:
     readings = [replace(reading, state="disconnected") for reading in device.readings]
+    device = replace(device, since_at=None, alert="", gateway="", silenced_by="", silenced_until_at=None)
     return replace(device, running=False, reason=f"node {node} is unreachable", readings=readings)

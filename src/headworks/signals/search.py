@@ -36,6 +36,9 @@ class Device(msgspec.Struct, frozen=True):
     `reason` explains a `state` other than `good`. `interval_s` is 0 unless the device reports at a known interval.
     `kind` is `sampled`, `on_change` or `unknown`. `doubt` explains why a `good` state may no longer be true.
     `shared_topic` is the topic of the cluster to which stages forward the records of `topic` unchanged.
+
+    A failed device has `since_at` if that is known, and the ID of the `alert` for its cause once that is raised. That
+    may be the failure of its `gateway`. `last_readings` are those before it stopped responding to polls.
     """
 
     key: str
@@ -54,6 +57,12 @@ class Device(msgspec.Struct, frozen=True):
     shared_topic: str = ""
     kind: SignalKind = "unknown"
     doubt: str = ""
+    since_at: float | None = None
+    alert: str = ""
+    gateway: str = ""
+    last_readings: list[DeviceReading] = []
+    silenced_by: str = ""
+    silenced_until_at: float | None = None
 
 
 class DeviceFilter(NamedTuple):
@@ -336,4 +345,17 @@ def _device(table: DeviceTable, name: str, index: DeviceIndex, stored_key: str, 
         shared_topic=table.shared_topic(stage.header.topic),
         kind=timing.kind,
         doubt=stage.doubt(stored_key, now_s) if health.state == "good" else "",
+        gateway=fault.gateway if (fault := stage.status.faults.get(stored_key)) and not outage else "",
+        last_readings=_last_readings(index, stored_key) if health.state == "disconnected" else [],
     )
+
+
+def _last_readings(index: DeviceIndex, stored_key: str) -> list[DeviceReading]:
+    stage, readings = index.stage, dict[str, DeviceReading]()
+    for record in stage.before_outage.get(stored_key, ()):
+        value = index.redactor.known_bytes(record.value) if index.redactor else record.value
+        shown = replace(record, key=index.shown(stored_key), value=value)
+        for reading in readings_of(shown, stage.header, stage.numeric.get(stored_key, ())):
+            if reading.value is not None:
+                readings[reading.field] = replace(reading, state="disconnected")
+    return list(readings.values())[:READINGS_MAX]

@@ -96,6 +96,7 @@ class StageDevices:
         self.silent_together: set[str] = set()  # those of them since whose due time no device has sent anything
         self.invalid: set[str] = set()  # the devices whose `quality` is bad, unless the source reports them itself
         self.numeric: dict[str, frozenset[str]] = {}  # by device: the fields in which it has sent numbers
+        self.before_outage: dict[str, list[LatestRecord]] = {}  # by unreachable device, whose later records are empty
         self.lost_s = -inf  # see `SourceStatus.lost_s`, but of any run
         self.missing_since: TopicMark | None = None  # until the stage has restored the records of its earlier runs
         self._earlier_lost_s = -inf  # its value at the start of the current run
@@ -131,6 +132,7 @@ class StageDevices:
             self.lost_s = max(self.lost_s, self.status.lost_s)
         if self.silent_together and (update.records or batches):
             self._resumed_s = update.sent_s
+        self._keep_records_before_outage()
         self.evicted += self._store(update.records, batches)
         self._note_dropped(previous, has_evicted=self.evicted > evicted)
         self._record_count += len(update.records) + sum(len(batch.keys) for batch in batches)
@@ -138,6 +140,14 @@ class StageDevices:
         if len(self.latest.by_key) != key_count or self._rated_number < 0 or update.sent_s >= self._rating_due_s:
             self._find_invalid()
         self.find_overdue()
+
+    def _keep_records_before_outage(self) -> None:
+        """A fault is reported no later than the first record without readings."""
+        status, kept = self.status, self.before_outage
+        unreachable = (key for key, fault in status.faults.items() if fault.is_unreachable)
+        self.before_outage = {key: kept[key] if key in kept else self.records(key) for key in unreachable}
+        if status.is_starting or status.outage or status.is_stopped:
+            self.before_outage |= kept
 
     def _store(self, records: Sequence[LatestRecord], batches: Sequence[LatestBatch]) -> int:
         """Returns the number of evicted records."""
@@ -237,6 +247,7 @@ class StageDevices:
             self.latest.remove(record)
         self.invalid = self.invalid - {key}
         self.numeric.pop(key, None)
+        self.before_outage.pop(key, None)
         self._begin_epoch()
         self.find_overdue()
 

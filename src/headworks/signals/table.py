@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from headworks.foundation import files
 from headworks.foundation.redact import Redactor
-from headworks.model.signals.device_readings import DeviceReceipt, DeviceUpdate, LatestBatch, TopicMark
+from headworks.model.signals.device_readings import DeviceReceipt, DeviceUpdate, LatestBatch, LatestRecord, TopicMark
 from headworks.model.signals.devices import DeviceState, Labels
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stage.specs import SHARED, StageSpec, without_topic_options
@@ -43,6 +43,7 @@ class _StoredStage(DeviceUpdate, frozen=True):
     lost_s: float = -inf
     missing_since: TopicMark | None = None
     numeric: list[tuple[frozenset[str], list[str]]] = msgspec.field(default_factory=list)
+    before_outage: dict[str, list[LatestRecord]] = msgspec.field(default_factory=dict)
 
     @classmethod
     def of(cls, stage: StageDevices) -> _StoredStage:
@@ -50,7 +51,8 @@ class _StoredStage(DeviceUpdate, frozen=True):
         for key, fields in stage.numeric.items():
             keys.setdefault(fields, []).append(key)
         header = msgspec.structs.asdict(replace(stage.header, records=list(stage.latest)))
-        return cls(**header, lost_s=stage.lost_s, missing_since=stage.missing_since, numeric=list(keys.items()))
+        stored = cls(**header, lost_s=stage.lost_s, missing_since=stage.missing_since, numeric=list(keys.items()))
+        return replace(stored, before_outage=stage.before_outage)
 
     def devices(self, settings: StageSettings) -> StageDevices:
         stage = StageDevices(
@@ -58,6 +60,7 @@ class _StoredStage(DeviceUpdate, frozen=True):
         )
         stage.latest.update(self.records)
         stage.lost_s = self.lost_s
+        stage.before_outage = self.before_outage
         stage.missing_since = self.missing_since
         stage.numeric = {key: fields for fields, keys in self.numeric for key in keys}
         return stage

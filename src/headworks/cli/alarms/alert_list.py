@@ -62,11 +62,13 @@ def lines_of(alert: AlertShape, display: Display) -> list[str]:
     lines += [cut(f"  | {strip_controls(line)}", display.width) for line in alert.get("output", ())[-OUTPUT_LINES:]]
     if facts := _facts(alert, display):
         lines += wrap_line(f"  {strip_controls(facts)}", display.width, hang=2)
+    if warning := alert.get("warning"):
+        lines += wrap_line(f"  warning: {strip_controls(warning)}", display.width, hang=2)
     if alert["taken_by"]:
         note = f": {strip_controls(alert['note'])}" if alert["note"] else ""
         acknowledged = f"acknowledged by {alert['taken_by']} at {clock(alert['taken_at'], now=display.now)}{note}"
         return [*lines, *wrap_line(f"  {acknowledged}", display.width, hang=2)]
-    command = f"hw alert ack {short(alert['about'])}"
+    command = f"hw alert ack {alert['episode'] if alert.get('state') == 'ended' else short(alert['about'])}"
     return [*lines, f"  {display.paint(command, 'cyan')}"]
 
 
@@ -150,7 +152,7 @@ def history_view(response: AlertHistory, display: Display) -> list[str]:
             clock(item["since_at"], now=display.now),
             span(item["resolved_at"] - item["since_at"]) if item["resolved_at"] else "open",
             item["severity"],
-            item["taken_by"] or ("(silenced)" if item["silenced"] else "-"),
+            ", ".join(item["acknowledged_by"]) or ("(silenced)" if item["silenced"] else "-"),
             _headline(item) + (f" ({item['note']})" if item["note"] else ""),
         ]
         for item in response["episodes"]
@@ -181,7 +183,8 @@ def retired_view(response: RetiredDevice, display: Display) -> list[str]:
     """Render `hw.retirement/1`."""
     outcome = f"resolves {', '.join(response['alerts'])}" if response["alerts"] else "has no open alert on this node"
     text = f"retired {strip_controls(response['key'])}, which {outcome}"
-    return [text, *_unreachable(response["unreachable"], is_change=True)]
+    warnings = [f"warning: {strip_controls(warning)}" for warning in response["warnings"]]
+    return [text, *warnings, *_unreachable(response["unreachable"], is_change=True)]
 
 
 def _table(head: tuple[str, ...], rows: list[list[str]], display: Display) -> list[str]:

@@ -118,7 +118,8 @@ def ack(cli: CliContext, name: str, note: str, release: bool) -> None:
     """Acknowledge an alert.
 
     NAME is a unit, a failed device or an ID, as listed by `hw alert ls`. Reminders stop, and other users see who
-    acknowledged the alert. A pattern with `*`, such as 'rule:hot:*', acknowledges every matching alert.
+    acknowledged the alert. The ID of an episode leaves later episodes unacknowledged. A pattern with `*`, such as
+    'rule:hot:*', acknowledges every matching alert.
     """
     body = {"note": note, "release": release}
     if "*" in name:
@@ -131,9 +132,11 @@ def ack(cli: CliContext, name: str, note: str, release: bool) -> None:
 def _acknowledge_matching(cli: CliContext, pattern: str, body: dict[str, Any]) -> None:
     current = cli.client().fetch(Alerts, "GET", "/v1/alerts", all=1)
     listed = current["alerts"] + ([] if body["release"] else current.get("ended", []))
-    if not (ids := [entry["about"] for entry in listed if matches_alert(pattern, entry["about"])]):
+    seen = {entry["about"]: entry["episode"] for entry in listed if matches_alert(pattern, entry["about"])}
+    if not seen:
         raise NotFound(f"cannot find an alert for {pattern}", hint="list alerts with `hw alert ls`", code="no_alert")
-    response = cli.client().fetch(Acknowledged, "POST", "/v1/acknowledgements", {**body, "alerts": ids})
+    request = {**body, "alerts": list(seen), "episodes": seen}
+    response = cli.client().fetch(Acknowledged, "POST", "/v1/acknowledgements", request)
     cli.show(response, acknowledged_view, lambda response: [entry["about"] for entry in response["alerts"]])
 
 

@@ -25,7 +25,7 @@ from headworks.cli.options import ValueCommand, output_options, search_option
 from headworks.cli.text import Display, age, columns, cut, scalar
 from headworks.client import Answer, Client
 from headworks.client.calls import stream
-from headworks.client.responses import DeviceReading, Devices, SetResult, Value, Values
+from headworks.client.responses import Device, DeviceReading, Devices, SetResult, Value, Values
 from headworks.client.waiting import retry_unavailable
 from headworks.errors import Error, NotFound, Refused, Unavailable
 from headworks.foundation.control_characters import one_line, strip_controls
@@ -119,32 +119,49 @@ def devices(
 
 
 def devices_view(response: Devices, display: Display) -> list[str]:
-    """`hw.devices/1` as a table. A failed device shows the reason instead of its old readings."""
+    """`hw.devices/1` as a table. A failed device shows its cause first, and marks its readings as old."""
     rows = []
     for device in response["devices"]:
         labels, state = device["labels"], device["state"]
-        readings = [_reading_text(entry) for entry in device["readings"] if entry["field"] not in labels]
-        if len(readings) > READINGS_SHOWN:
-            readings[READINGS_SHOWN:] = ["…"]
-        details = device["reason"] or ", ".join(readings)
-        if doubt := device.get("doubt"):
-            details += f" ({doubt})"
         rows.append(
             [
                 one_line(strip_controls(on_node(device["key"] or short(device["stage"]), device["node"]))),
                 display.paint("unconfirmed", "yellow")
-                if doubt
+                if device["doubt"]
                 else display.paint(state, QUALITY_COLOURS.get(state, "")),
                 age(device["at"], display) if device["at"] else "",
                 one_line(strip_controls(" ".join(f"{name}={value}" for name, value in labels.items()))),
-                one_line(strip_controls(details)),
+                one_line(strip_controls(_device_details(device, display))),
             ]
         )
     return columns(["DEVICE", "STATE", "AGE", "LABELS", "DETAILS"], rows, display) if rows else ["no devices"]
 
 
-def _reading_text(entry: DeviceReading) -> str:
-    state = "" if entry["state"] == "good" else f"({entry['state']})"
+def _device_details(device: Device, display: Display) -> str:
+    is_disconnected = device["state"] == "disconnected"
+    entries = [
+        entry for entry in device["last_readings"] or device["readings"] if entry["field"] not in device["labels"]
+    ]
+    if is_disconnected:
+        entries = [entry for entry in entries if entry["value"] is not None]
+    readings = [_reading_text(entry, has_state=not is_disconnected) for entry in entries[:READINGS_SHOWN]]
+    listed = ", ".join(readings + ["…"] * (len(entries) > READINGS_SHOWN))
+    parts = [device["reason"] or listed]
+    if device["doubt"]:
+        parts[0] += f" ({device['doubt']})"
+    if device["since_at"]:
+        parts.append(f"since {clock(device['since_at'], now=display.now)}")
+    if is_disconnected and entries:
+        parts.append(f"last {listed} at {clock(max(entry['at'] for entry in entries), now=display.now)}")
+    if device["gateway"] and device["alert"]:
+        parts.append(f"alert {short(on_node(device['alert'], device['node']))}")
+    if until_at := device["silenced_until_at"]:
+        parts.append(f"silenced by {device['silenced_by']} until {clock(until_at, now=display.now)}")
+    return "; ".join(filter(None, parts))
+
+
+def _reading_text(entry: DeviceReading, *, has_state: bool) -> str:
+    state = "" if entry["state"] == "good" or not has_state else f"({entry['state']})"
     return " ".join(filter(None, (entry["field"], value_text(entry), entry["unit"], state)))
 
 

@@ -86,6 +86,7 @@ export class Dialog {
   conclude(heading, body) {
     this.#isConcluded = true;
     this.cancel.textContent = "Close";
+    this.cancel.remove(); // `h` replaces a connected element with a stand-in
     const result = h("div", { class: "fields", role: "status" }, h("h2", {}, heading), body);
     this.form.replaceChildren(result, h("div", { class: "tools" }, this.cancel)); // not under a second tap
     this.cancel.focus();

@@ -15,7 +15,16 @@ from msgspec.structs import replace
 from headworks.core.alarms.episode_log import EpisodeLog
 from headworks.core.alarms.notifications import SKEW_S, as_local
 from headworks.model.alarms.alerts import Alert
-from headworks.model.alarms.episodes import NOTIFIED_MAX, UNKNOWN, Episode, Notified
+from headworks.model.alarms.controls import SilenceIndex
+from headworks.model.alarms.episodes import (
+    NOTIFIED_MAX,
+    SILENCED,
+    UNKNOWN,
+    UNSILENCED,
+    Episode,
+    EpisodeAction,
+    Notified,
+)
 from headworks.model.alarms.notifications import Notice
 from headworks.model.alarms.rules import OTHERS, RuleSpec, Violation, alarm_id, rule_unit
 from headworks.model.health.conditions import Kind
@@ -100,6 +109,20 @@ class EpisodeRecording:
         if self._reported:
             self._reported.clear()
             self.match_deliveries(now)
+
+    def record_silences(self, alerts: Iterable[Alert], active: SilenceIndex, expired: SilenceIndex, now: float) -> None:
+        """Note in the current episodes who has silenced their alerts, and who has ended that."""
+        for alert in alerts:
+            about = alert.problem.about
+            if not (alert.is_silenced or alert.resumed_at) or not has_episodes(about):
+                continue
+            silence = (active if alert.is_silenced else expired).find(about, alert.problem)
+            if silence is None or not (run := self.log.run_of(alert)):
+                continue
+            if alert.is_silenced:
+                self.log.add_action(run[0], EpisodeAction(silence.from_at, silence.by, SILENCED, silence.note), now)
+            elif silence.ended_at and run[0].silenced:
+                self.log.add_action(run[0], EpisodeAction(silence.ended_at, silence.ended_by, UNSILENCED), now)
 
     def end_of(self, alert: Alert) -> float | None:
         """When the problem of a recovering or resolved alert ended, as the history reports it."""

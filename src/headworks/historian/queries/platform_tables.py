@@ -105,8 +105,8 @@ def _alarms(client: Client, period: range, warn: _Warn) -> Iterator[_Row]:
             "peak": _number(episode.get("peak")),
             "outcome": episode.get("outcome") or None,
             "silenced": episode["silenced"],
-            "acknowledged_by": episode["taken_by"] or None,
-            "acknowledged": _time_ms(episode.get("taken_at") or None),
+            "acknowledged_by": " | ".join(episode["acknowledged_by"]) or None,
+            "acknowledged": _time_ms(episode["acknowledged_at"]),
             "alert": episode["about"],
             "episode": episode.get("id") or None,
         }

@@ -4,6 +4,7 @@ Each violation of a rule is an episode, so one alert can span several. Any other
 Read next: `core/alarms/episode_log.py`.
 """
 
+from collections.abc import Iterable
 from math import inf
 from typing import Annotated
 
@@ -17,6 +18,8 @@ from headworks.names import split_node
 
 NOTES_MAX = 50
 NOTIFIED_MAX = 60
+ACTIONS_MAX = 100
+ACKNOWLEDGED, WITHDRAWN, SILENCED, UNSILENCED = "acknowledged", "withdrawn", "silenced", "unsilenced"
 UNKNOWN = "unknown"  # the outcome of a violation whose rule has not reported the end
 
 
@@ -26,6 +29,15 @@ class EpisodeNote(Struct, frozen=True, order=True, gc=False):
     at: float
     by: Note
     text: Note
+
+
+class EpisodeAction(Struct, frozen=True, order=True, gc=False):
+    """A person's response. `kind` is `acknowledged`, `withdrawn`, `silenced` or `unsilenced`."""
+
+    at: float
+    by: str
+    kind: str
+    note: str = ""
 
 
 class Notified(Struct, frozen=True, order=True, gc=False):
@@ -72,6 +84,7 @@ class Episode(Struct, frozen=True, omit_defaults=True, gc=False):
     notified: Annotated[tuple[Notified, ...], Meta(max_length=NOTIFIED_MAX)] = ()
     revision: int = 0  # of its last change in this node's log
     basis: str = ""  # of a violation: see `RuleSpec.basis`
+    recorded_actions: Annotated[tuple[EpisodeAction, ...], Meta(max_length=ACTIONS_MAX)] = ()  # see `actions`
 
     @property
     def rule(self) -> str:
@@ -88,6 +101,24 @@ class Episode(Struct, frozen=True, omit_defaults=True, gc=False):
     @property
     def awaits_ack(self) -> bool:
         return self.needs_ack and not self.taken_by
+
+    @property
+    def actions(self) -> tuple[EpisodeAction, ...]:
+        """The append-only record, oldest first. 0.6.0 stores only the current acknowledgement, which is added."""
+        if not self.taken_by:
+            return self.recorded_actions
+        current = EpisodeAction(self.taken_at or self.raised_at, self.taken_by, ACKNOWLEDGED, self.note)
+        return united(self.recorded_actions, [current])
+
+    @property
+    def acknowledged_by(self) -> list[str]:
+        """Everyone who has ever acknowledged it, in order."""
+        return list(dict.fromkeys(action.by for action in self.actions if action.kind == ACKNOWLEDGED))
+
+    @property
+    def acknowledged_at(self) -> float | None:
+        """The time of the first acknowledgement."""
+        return next((action.at for action in self.actions if action.kind == ACKNOWLEDGED), None)
 
     def overlaps(self, since: float, until: float) -> bool:
         """Whether it was open in a period. One without an end also has the news from a backlog or a slow clock."""
@@ -108,7 +139,14 @@ class Episode(Struct, frozen=True, omit_defaults=True, gc=False):
             notes=tuple(sorted(notes.values())[: 2 * NOTES_MAX]),  # nodes apply the limit independently
             notified=tuple(sorted({*self.notified, *other.notified})[:NOTIFIED_MAX]),
             revision=self.revision,
+            recorded_actions=united(self.actions, other.actions),
         )
+
+
+def united(actions: Iterable[EpisodeAction], others: Iterable[EpisodeAction]) -> tuple[EpisodeAction, ...]:
+    """Each action once, oldest first. The note of one of the `others` may be redacted."""
+    unique = {(action.at, action.by, action.kind): action for action in (*others, *actions)}
+    return tuple(sorted(unique.values())[:ACTIONS_MAX])
 
 
 class LogMarks(Struct):

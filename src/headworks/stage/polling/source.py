@@ -197,7 +197,8 @@ class PolledSource(BackgroundSource):
             return
         name = line.states[0].device.name
         example = name if len(line.states) == 1 else f"the gateway of {name}"
-        self.missed.skipped(polls, self._schedule.every_s, is_reported=line.is_down, example=example)
+        is_reported = line.is_down or any(state.outage for state in line.states)  # its timeouts delay the others
+        self.missed.skipped(polls, self._schedule.every_s, is_reported=is_reported, example=example)
 
     def _add(self, state: DeviceState) -> None:
         key, headers, value_names = self._outputs[state]

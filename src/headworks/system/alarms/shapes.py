@@ -47,7 +47,7 @@ class AlertShape(msgspec.Struct, frozen=True):
     `output` is the last lines of the run that caused it, and is set only for the newest ten in the list of alerts.
     `state` is `active`, `recovering` (the problem has ended), or `stale` (its rule is stopped or its node is offline).
     `episode` is the latest of its `occurrences`, and `resolved_at` the end of that. `headline` replaces the text of a
-    rule without `message`.
+    rule without `message`. Only the response to an acknowledgement has a `warning`, such as who was first.
     """
 
     about: str
@@ -75,6 +75,7 @@ class AlertShape(msgspec.Struct, frozen=True):
     headline: str = ""
     occurrences: int = 1
     resolved_at: float | None = None
+    warning: str | msgspec.UnsetType = msgspec.UNSET
 
 
 class AlertCounts(msgspec.Struct, frozen=True):

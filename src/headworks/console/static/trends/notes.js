@@ -110,8 +110,8 @@ function noteRow(note, handlers) {
  * @param {Handlers} handlers
  */
 function alarmRow(episode, handlers) {
-  const { id, since_at, resolved_at, note, taken_by, notes = [] } = episode;
-  const remarks = [...(note ? [{ by: taken_by, text: note }] : []), ...notes];
+  const { id, since_at, resolved_at, actions = [], notes = [] } = episode;
+  const remarks = [...actions.filter(({ note }) => note).map(({ by, note }) => ({ by, text: note })), ...notes];
   return h(
     "li",
     { "data-key": `episode ${id}` },

@@ -355,12 +355,14 @@ def releases(context: ApiContext, app: str, used: Collection[str]) -> dict[int, 
     state, local_state = cluster.registry.apps[app], context.controller.state
     ended = {outcome.tried: outcome for outcome in state.ended}
     running = {node: actual.number for node, actual in _node_releases(cluster, app).items() if actual.up}
+    desired = cluster.registry.wanted.get(app)
     shapes = {}
     for number, release in sorted(cluster.registry.releases.get(app, {}).items()):
         end, local_release = ended.get(number), release_of(local_state, app, number)
         needed = release.name in used or number in (state.current, state.goal)
+        latest = desired if desired is not None and desired.release == number else release
         shapes[number] = ReleaseShape(
-            number, release.name, release.digest, release.source, release.by, release.at, _state(state, number, end),
+            number, release.name, release.digest, release.source, latest.by, latest.at, _state(state, number, end),
             end.reason if end is not None else "", end.at if end is not None else None, needed,
             local_release is not None and local_release.kept,
             nodes=[node for node, actual in running.items() if actual == number],

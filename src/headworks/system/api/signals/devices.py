@@ -9,10 +9,12 @@ from starlette.responses import Response
 
 from headworks import names
 from headworks.errors import NotFound, Refused
+from headworks.model.alarms.controls import silences_in
 from headworks.model.cluster.merged_response import MergedResponse, int_parameter
 from headworks.model.label_selectors import device_selectors, fits_labels
 from headworks.model.signals.device_readings import BYTES_MAX, PATH, BatchedUpdate, DeviceReceipt, DeviceUpdate
 from headworks.model.signals.devices import STATES, DeviceState, Labels
+from headworks.signals.causes import Causes
 from headworks.signals.index import label_values, natural, redacted
 from headworks.signals.search import FAILED, Device, DeviceFilter, Order, select, sort_key, state_counts
 from headworks.system.api.context import ApiContext
@@ -87,6 +89,16 @@ def _page(query: Mapping[str, str]) -> slice:
     return slice(offset, offset + (PAGE if limit is None else limit))
 
 
+def _causes(context: ApiContext) -> Causes:
+    state, now = context.controller.state, context.clock.now()
+    stopped = (state.instances.get(name) for name in context.unit_data.devices.stages)
+    since_at = {item.name: now.wall - (now.steady - item.since_at) for item in stopped if item and not item.up}
+    conditions = context.controller.conditions
+    since_at |= {item.id: item.since_at for item in (*conditions.all(), *conditions.grouped()) if item.since_at}
+    silences = silences_in("active", state.alert_controls, now.wall, context.alerts.replication.node)
+    return Causes(state.alerts, since_at, silences)
+
+
 async def _last_seen(
     context: ApiContext, http: Http, responses: Mapping[str, Devices], unreachable: Collection[str]
 ) -> dict[str, Devices]:
@@ -98,8 +110,10 @@ async def _last_seen(
         last_seen.record(node, response.devices, chosen if is_complete else None)
     await context.station_devices.update_readings(unreachable)
     stand_ins = {}
+    causes = _causes(context)
     for node in unreachable:
         listed, total, states, labels = last_seen.select(node, chosen, slice(_page(http.query_params).stop))
+        listed = [causes.explain(device, node) for device in listed]
         stand_ins[node] = Devices(listed, total, 0, context.clock.now().wall, states, labels)
     return stand_ins
 
@@ -123,6 +137,7 @@ async def devices(context: ApiContext, http: Http) -> Devices:
     page = slice(offset, offset + int(number(http, "limit", PAGE, PAGE_MAX)))
     chosen = _filter_of(http)._replace(redactor=await redactor_for(context, http))
     listed, total, states, labels = select(table, chosen, page)
+    listed = list(map(_causes(context).explain, listed))
     return Devices(listed, total, table.evicted, context.clock.now().wall, states, labels)
 
 
