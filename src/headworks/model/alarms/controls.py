@@ -149,19 +149,28 @@ class SilenceIndex:
                 self._wildcards.append((re.compile(translate(silence.glob)), silence))
 
     def find(self, id: str, problem: Problem | None = None) -> Silence | None:
-        """The matching silence that ends last. One alert for several devices needs a silence that covers all."""
+        """The matching silence that ends last. One alert for several devices needs a silence for each of them."""
         if not self._by_name:
             return None
         problem = problem or Problem(id, "")
         names = alert_names(id, self._local_node)
-        if problem.devices is not None and problem.devices.count == 1:
-            names.update(problem.devices.keys)
+        devices = problem.devices
+        if devices is None or not devices.keys or len(devices.keys) < devices.count:
+            return self._longest(id, problem, names)
+        of_devices = [self._longest(id, problem, {*names, key}) for key in devices.keys]
+        return min(filter(None, of_devices), key=_end) if all(of_devices) else None
+
+    def _longest(self, id: str, problem: Problem, names: set[str]) -> Silence | None:
         matches = [silence for name in names for silence in self._by_name.get(name, ())]
         matches += [silence for pattern, silence in self._wildcards if any(map(pattern.match, names))]
         matches = [item for item in matches if not item.labels or has_labels(problem, item.labels, on_all_devices=True)]
         node = split_node(id)[1] or self._local_node
         in_scope = (silence for silence in matches if silence.node in ("", node))
-        return max(in_scope, key=lambda silence: silence.ended_at or silence.until_at, default=None)
+        return max(in_scope, key=_end, default=None)
+
+
+def _end(silence: Silence) -> float:
+    return silence.ended_at or silence.until_at
 
 
 def silences_in(state: SilenceState, controls: AlertControls, now: float, local_node: str) -> SilenceIndex:
