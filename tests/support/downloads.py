@@ -18,6 +18,7 @@ from support import (
     cpppo_server,
     foreign_clients,
     javascript,
+    libmodbus_server,
     node_bacnet,
     node_opcua,
     snap7_server,
@@ -43,7 +44,7 @@ RECIPES = "postgresql", "mosquitto", "prometheus", "s3", "valkey"
 CONDA = "etcd", "lz4-c=1", "python=3.9"
 # Sources are independent of each other, but each has a lock that serialises its downloads.
 SOURCES = {
-    "Debian": [partial(unpacked, *packages) for packages in DEBIAN],
+    "Debian": [*(partial(unpacked, *packages) for packages in DEBIAN), libmodbus_server.fetch],
     "conda-forge": [
         *(partial(service_of, recipe) for recipe in RECIPES),
         *(partial(conda.channel, package) for package in CONDA),

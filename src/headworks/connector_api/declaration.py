@@ -9,6 +9,7 @@ from urllib.parse import unquote
 
 from headworks.connector_api.lists.formats import HostsFormat, TagsFormat
 from headworks.foundation.durations import duration
+from headworks.model.signals.writes import FieldValue
 from headworks.model.stage.specs import Address
 
 UNRESOLVED = "x"  # replaces each `${…}` while the configuration is validated
@@ -34,6 +35,8 @@ class FieldProblem(NamedTuple):
 
 OptionCheck = Callable[[str], Problem | None]
 FieldsCheck = Callable[[Address, Mapping[str, str]], Iterable[FieldProblem]]
+# Takes the definition of a valid field, and values that it must be able to hold. Returns why it cannot be written.
+WriteCheck = Callable[[Address, str, Iterable[FieldValue]], Problem | None]
 
 
 class ListenCheck(Protocol):
@@ -93,6 +96,7 @@ class Connector(NamedTuple):
     transactional: bool = True  # False for a target whose position is stored in the source topic
     more_extras: Callable[[Address], tuple[str, ...]] = lambda _: ()  # extras that only some addresses need
     check_fields: FieldsCheck | None = None  # if the source reads `fields` itself, in its own syntax
+    check_write: WriteCheck | None = None  # if the source can write to its devices
     driver_plugin: Callable[[Address], str] = lambda _: ""  # the plugin that reads an address, and checks its options
     hosts: HostsFormat | None = None  # if the source reads a list of devices
     tags: TagsFormat | None = None  # if its `fields` can come from a list

@@ -2,6 +2,7 @@
 
 from headworks.connector_api.polling.driver import (
     Bad,
+    Deadline,
     Device,
     DeviceUnavailable,
     Driver,
@@ -12,10 +13,13 @@ from headworks.connector_api.polling.driver import (
     Session,
     Suspect,
     Value,
+    WriteRefused,
+    WritingSession,
 )
 
 __all__ = [
     "Bad",
+    "Deadline",
     "Device",
     "DeviceUnavailable",
     "Driver",
@@ -26,4 +30,6 @@ __all__ = [
     "Session",
     "Suspect",
     "Value",
+    "WriteRefused",
+    "WritingSession",
 ]

@@ -2,6 +2,7 @@
 
 import errno
 import socket
+import struct
 import sys
 from collections.abc import Iterable
 from contextlib import suppress
@@ -15,6 +16,7 @@ __all__ = [
     "is_port_taken",
     "keep_alive",
     "limit_unacknowledged",
+    "reset_on_close",
     "reuse_address",
     "send_pieces",
     "unread_bytes",
@@ -36,6 +38,11 @@ def limit_unacknowledged(connection: socket.socket, timeout_ms: int) -> None:
     """Fail the connection if sent data remains unacknowledged for this long."""
     if sys.platform == "linux" and IS_LINUX:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)
+
+
+def reset_on_close(connection: socket.socket, *, is_enabled: bool) -> None:
+    """Make closing, or the exit of the process, discard the data that the peer has not acknowledged."""
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("HH" if IS_WINDOWS else "ii", is_enabled, 0))
 
 
 def acknowledge_now(connection: socket.socket) -> None:

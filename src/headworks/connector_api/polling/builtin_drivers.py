@@ -6,7 +6,7 @@ Its options and addresses are parsed by pure functions, so a configuration is va
 """
 
 import re
-from collections.abc import Callable, Collection, Hashable, Iterator, Mapping
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -15,12 +15,13 @@ from typing import Any
 from headworks.connector_api.declaration import Connector, FieldProblem, Option, Problem, Scheme, split_path
 from headworks.connector_api.lists.device_lists import Row
 from headworks.connector_api.polling.addresses import SERVER_COLUMNS, has_valid_server, is_list, listed_server
-from headworks.connector_api.polling.connector import POLLER_OPTIONS, polled_source
+from headworks.connector_api.polling.connector import POLLER_OPTIONS, polled_source, write_problem
 from headworks.connector_api.polling.driver import DriverOption, Point
 from headworks.connector_api.polling.fields import FIELDS_MAX, PolledField, check_field_name, split_definition
 from headworks.connector_api.polling.lists import hosts_format
 from headworks.connector_api.polling.option_columns import column_problems
 from headworks.errors import Refused
+from headworks.model.signals.writes import FieldValue
 from headworks.model.stage.specs import Address
 
 
@@ -41,6 +42,7 @@ class BuiltinDriver:
     options: Mapping[str, DocumentedOption]
     point: Callable[[str], Point[Any]]  # like `Driver.point`
     example_field: str
+    can_write: bool = False
 
     def source(self, constructor: str) -> Connector:
         """Use `_replace` for further properties."""
@@ -57,7 +59,8 @@ class BuiltinDriver:
             identity=", ".join(("host", "port", *self._device_options)),
         )
         source = polled_source(scheme, constructor, self._validate, self._check_fields)
-        return source._replace(options={**options, **POLLER_OPTIONS}, hosts=hosts)
+        check_write = self._check_write if self.can_write else None
+        return source._replace(options={**options, **POLLER_OPTIONS}, hosts=hosts, check_write=check_write)
 
     @property
     def _device_options(self) -> list[str]:
@@ -90,11 +93,17 @@ class BuiltinDriver:
         for name, text in fields.items():
             try:
                 check_field_name(name)
-                point_address, scale, offset = split_definition(text)
-                PolledField(self.point(point_address), scale, offset)
+                self._field(text)
             except ValueError as error:
                 message, _, hint = str(error).partition("; ")
                 yield FieldProblem(name, message, hint)
+
+    def _check_write(self, _address: Address, definition: str, values: Iterable[FieldValue]) -> Problem | None:
+        return write_problem(self._field(definition), values)
+
+    def _field(self, definition: str) -> PolledField:
+        point_address, scale, offset = split_definition(definition)
+        return PolledField(self.point(point_address), scale, offset)
 
     def _locate(self, address: Address, row: Row) -> Hashable:
         for problem in column_problems(self.options, address.options, [row]):

@@ -1,7 +1,7 @@
 """The part of a declaration that all polled sources share."""
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 
 from headworks.connector_api.declaration import (
@@ -13,9 +13,13 @@ from headworks.connector_api.declaration import (
     Scheme,
     interval,
 )
+from headworks.connector_api.polling.driver import WriteRefused
+from headworks.connector_api.polling.fields import PolledField
 from headworks.connector_api.polling.lists import TAGS, hosts_format
 from headworks.foundation.durations import duration
+from headworks.model.signals.writes import FieldValue
 from headworks.model.stage.specs import Address
+lazy from headworks.connector_api.polling.exact_values import raw_value
 
 
 def duration_up_to(longest: str, value: str) -> Problem | None:
@@ -56,3 +60,15 @@ def polled_source(
         tags=TAGS,
         preview="headworks.stage.polling.source:preview",
     )
+
+
+def write_problem(field: PolledField, values: Iterable[FieldValue]) -> Problem | None:
+    """See `WriteCheck`."""
+    reason = field.point.read_only
+    try:
+        for value in values:
+            raw_value(field, value)
+    except WriteRefused as error:
+        reason = error.message
+    message, _, hint = reason.partition("; ")
+    return Problem(message, hint) if reason else None

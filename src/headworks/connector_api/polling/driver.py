@@ -4,15 +4,20 @@ A driver owns addresses, the grouping of requests, and decoding. The poller owns
 """
 
 import builtins
+import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Hashable, Mapping
+from collections.abc import Callable, Hashable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any, ClassVar, Protocol
+lazy import socket
 
-from headworks.errors import Unavailable
+from headworks.errors import Refused, Unavailable
+lazy from headworks.native.tcp import limit_unacknowledged, reset_on_close
 
 Value = bool | int | float | Decimal | str
+TOO_LATE = "the value could not be sent in time"
 
 
 @dataclass(frozen=True)
@@ -41,6 +46,10 @@ class NoConnection(Unavailable):
     """No device of the line can be reached."""
 
 
+class WriteRefused(Refused):
+    """A write has certainly changed nothing: it was not sent, or the device has rejected it."""
+
+
 @dataclass(frozen=True)
 class DriverOption:
     """An option of the stage's address. `parse` converts its text, and raises ValueError with a message."""
@@ -58,6 +67,8 @@ class Point[AddressT]:
     address: AddressT
     type: builtins.type[bool | int | float | str] = float
     magnitude: int = 0  # bounds the absolute value of an integer; needed only if it can exceed an int64 once scaled
+    read_only: str = ""  # why it cannot be written, with an optional hint after a semicolon
+    can_release: bool = False  # the value `release` reaches `write` as None
 
 
 @dataclass(frozen=True)
@@ -70,6 +81,39 @@ class Device:
     path: str  # the local port, or the part of the address after the host
     options: Mapping[str, Any]
     timeout_s: float  # longer than configured while a gateway may be busy with another device
+
+
+@dataclass(frozen=True)
+class Deadline:
+    """The time of `time.monotonic()` after which a write must not leave this machine."""
+
+    at: float
+
+    @property
+    def remaining_s(self) -> float:
+        """Negative once the deadline has passed."""
+        return self.at - time.monotonic()
+
+    def check(self) -> None:
+        """Raise WriteRefused if the deadline has passed. Call it right before sending, with no wait in between."""
+        if self.remaining_s <= 0:
+            raise WriteRefused(TOO_LATE)
+
+    @contextmanager
+    def guard(self, connection: socket.socket) -> Iterator[None]:
+        """Like `check`, around a request and its response on a TCP connection. Close the connection if they fail.
+
+        TCP retransmits for minutes, even after its process has exited, so it would deliver the request when a broken
+        network recovers. Here, closing discards the request. Linux also does so by itself at the deadline.
+        """
+        self.check()
+        reset_on_close(connection, is_enabled=True)
+        limit_unacknowledged(connection, max(1, int(1000 * self.remaining_s)))
+        self.check()
+        yield
+        with suppress(OSError):  # the device may have disconnected after its response
+            reset_on_close(connection, is_enabled=False)
+            limit_unacknowledged(connection, 0)
 
 
 class Session[AddressT](Protocol):
@@ -85,12 +129,24 @@ class Session[AddressT](Protocol):
         """Release the connection, which may be broken."""
 
 
+class WritingSession[AddressT](Session[AddressT], Protocol):
+    """The session of a driver with `can_write`. Before and after a write, its `read` gets only that field."""
+
+    async def write(self, device: Device, point: Point[AddressT], value: Any, deadline: Deadline) -> str | None:
+        """Send an unscaled value of the point's type, once, and return when the device has acknowledged it.
+
+        Return a reason if the value is known to have no effect. Raise WriteRefused only if nothing has changed. After
+        any other exception, the outcome is unknown and the session is closed.
+        """
+
+
 class Driver[AddressT](ABC):
     """A polled protocol. Each stage creates one instance, without arguments."""
 
     default_port: ClassVar[int] = 0
     options: ClassVar[Mapping[str, DriverOption]] = {}
     applies_timeout: ClassVar[bool] = False  # to each response; otherwise the poller applies it to a whole `read`
+    can_write: ClassVar[bool] = False  # its sessions are `WritingSession`s
 
     @abstractmethod
     def point(self, address: str, options: Mapping[str, Any]) -> Point[AddressT]:
@@ -103,3 +159,8 @@ class Driver[AddressT](ABC):
     @abstractmethod
     async def connect(self, device: Device) -> Session[AddressT]:
         """Open a session for the line of this device."""
+
+
+def plan_key(device: Device, points: Mapping[str, object]) -> Hashable:
+    """Identifies the fields of a `read`, for a driver that keeps its requests. They are all of a device's, or one."""
+    return (device.name, *points) if len(points) == 1 else device.name

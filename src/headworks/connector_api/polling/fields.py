@@ -23,8 +23,8 @@ class PolledField:
 
     def __init__(self, point: Point[Any], scale: Decimal, offset: Decimal) -> None:
         self.point = point
-        self._scale = scale
-        self._offset = offset
+        self.scale = scale
+        self.offset = offset
         self._whole_scale = int(scale)
         self._whole_offset = int(offset)
         self._is_scaled = scale != 1 or offset != 0
@@ -32,8 +32,8 @@ class PolledField:
         self.field_type = self._scaled_type()
 
     def __str__(self) -> str:
-        scale = f" * {self._scale}" if self._scale != 1 else ""
-        offset = f" {'-' if self._offset < 0 else '+'} {abs(self._offset)}" if self._offset else ""
+        scale = f" * {self.scale}" if self.scale != 1 else ""
+        offset = f" {'-' if self.offset < 0 else '+'} {abs(self.offset)}" if self.offset else ""
         return f"{self.point.address}{scale}{offset}"
 
     def reading(self, raw: Any) -> Reading:
@@ -56,7 +56,7 @@ class PolledField:
     def _float(self, raw: float | Decimal) -> float:
         """Decimal arithmetic keeps 3 * 0.1 at 0.3. Adding zero removes the sign of -0.0."""
         try:
-            value = float(Decimal(str(raw)) * self._scale + self._offset) if self._is_scaled else float(raw) + 0.0
+            value = float(Decimal(str(raw)) * self.scale + self.offset) if self._is_scaled else float(raw) + 0.0
         except ArithmeticError:
             value = math.nan
         if not math.isfinite(value):
@@ -71,9 +71,9 @@ class PolledField:
             if self._is_scaled:
                 raise ValueError("only numbers can be scaled; remove the factor and the offset")
             return BOOLEAN if raw_type is bool else TEXT
-        if raw_type is float or self._scale != self._whole_scale or self._offset != self._whole_offset:
+        if raw_type is float or self.scale != self._whole_scale or self.offset != self._whole_offset:
             return FLOAT64
-        return INT64 if self.point.magnitude * abs(self._scale) + abs(self._offset) <= INT64_LIMIT else DECIMAL
+        return INT64 if self.point.magnitude * abs(self.scale) + abs(self.offset) <= INT64_LIMIT else DECIMAL
 
 
 def check_field_name(name: str) -> None:

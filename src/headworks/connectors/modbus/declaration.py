@@ -1,7 +1,7 @@
 """The devices on a Modbus connection. See `runtime/source.py`, and `fields.py` for the register map."""
 
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import partial
 from urllib.parse import unquote
 
@@ -15,7 +15,7 @@ from headworks.connector_api.declaration import (
     split_path,
 )
 from headworks.connector_api.polling.addresses import has_valid_server, is_list
-from headworks.connector_api.polling.connector import POLLER_OPTIONS, duration_up_to, polled_source
+from headworks.connector_api.polling.connector import POLLER_OPTIONS, duration_up_to, polled_source, write_problem
 from headworks.connector_api.polling.fields import FIELDS_MAX
 from headworks.connector_api.serial_ports import SERIAL_OPTIONS
 from headworks.connectors.modbus.addresses import is_serial, units_of
@@ -25,9 +25,11 @@ from headworks.connectors.modbus.fields import (
     ORDERS,
     ModbusField,
     intended_address,
+    parse_definition,
     parse_field,
 )
 from headworks.connectors.modbus.lists import HOSTS, TAGS
+from headworks.model.signals.writes import FieldValue
 from headworks.model.stage.specs import Address
 
 NUMBERS_WARNED = 3  # 40001 to 40003; the readings of SunSpec and SMA devices really have higher addresses
@@ -110,6 +112,10 @@ def _field_problem(address: Address, field: ModbusField) -> Problem | None:
     return _check_units(str(max(field.units, default=1)))
 
 
+def _check_write(address: Address, definition: str, values: Iterable[FieldValue]) -> Problem | None:
+    return write_problem(parse_definition(definition, address.options.get("order", "")).polled, values)
+
+
 _OPTIONS = {
     "unit": Option(_check_units, "The unit ids, separated by commas, unless they are in the path", "`1`"),
     **POLLER_OPTIONS,
@@ -141,6 +147,7 @@ SOURCE = polled_source(
 )._replace(
     options={**_OPTIONS, **SERIAL_OPTIONS},
     more_extras=lambda address: ("serial",) if is_serial(address) else (),
+    check_write=_check_write,
     hosts=HOSTS,
     tags=TAGS,
     suggested_every="1s",

@@ -9,7 +9,7 @@ from itertools import pairwise
 from typing import Any, NamedTuple
 
 from headworks.connector_api.float32 import float32_text
-from headworks.connector_api.polling.driver import Bad, Point, Result, Suspect
+from headworks.connector_api.polling.driver import Bad, Point, Result, Suspect, WriteRefused
 from headworks.connector_api.polling.fields import (
     FIELDS_MAX,
     NUMBER,
@@ -19,11 +19,14 @@ from headworks.connector_api.polling.fields import (
     scaling_in,
 )
 from headworks.model.records.field_types import FLOAT64
+lazy from headworks.connector_api.polling.exact_values import encoded, packed
 
 GAP = 20  # unused addresses that a request spans by default
 EXPONENT_MAX = 10  # of a SunSpec scale factor
 ADDRESSES = 1 << 16
 COUNT_MAX = {"holding": 125, "input": 125, "coil": 2000, "discrete": 2000}  # per request, by the protocol
+WRITE_COIL, WRITE_REGISTER, WRITE_REGISTERS = 5, 6, 16  # function codes
+WRITE_COUNT_MAX = 123
 BIT_TABLES = ("coil", "discrete")
 ORDERS = ("ABCD", "CDAB", "BADC", "DCBA")
 FORMATS = {
@@ -42,6 +45,7 @@ _FIELD = re.compile(
 _OPTIONS = {  # the syntax and an example
     "null": (re.compile(rf"none|(?:{_INTEGER}|-\d{{1,20}})(?:\|(?:{_INTEGER}|-\d{{1,20}}))*", re.ASCII), "0x8000|-1"),
     "sf": (re.compile(_INTEGER, re.ASCII), "40082"),
+    "function": (re.compile("6|16"), "16"),
     "unit": (re.compile(r"\d{1,3}(?:\|\d{1,3})*", re.ASCII), "3|4"),
 }
 EXACT_LIMIT = 10**28  # up to here, the default context of `Decimal` does not round either
@@ -59,6 +63,7 @@ class ModbusField(NamedTuple):
     nulls: frozenset[bytes] | None = None  # big-endian codes for "no value"; None if undeclared
     exponent_address: int | None = None  # of an int16 that scales the value by a power of ten
     units: tuple[int, ...] = ()  # if not those of the address
+    function: int = 0  # of a write, if it is declared
 
     @property
     def width(self) -> int:
@@ -77,10 +82,31 @@ class ModbusField(NamedTuple):
     def point(self) -> Point[ModbusField]:
         """The field with the type of its unscaled values."""
         if self.type not in FORMATS:
-            return Point(self, str if self.type.startswith("string") else bool)
+            return Point(self, str if self.type.startswith("string") else bool, read_only=self.read_only)
         if "int" not in self.type or self.exponent_address is not None:
-            return Point(self, float)
-        return Point(self, int, magnitude=1 << (16 * self.width - (not self.type.startswith("u"))))
+            return Point(self, float, read_only=self.read_only)
+        magnitude = 1 << (16 * self.width - (not self.type.startswith("u")))
+        return Point(self, int, magnitude, read_only=self.read_only)
+
+    @property
+    def read_only(self) -> str:
+        """See `Point`."""
+        if self.table not in ("holding", "coil"):
+            return f"the table `{self.table}` is read-only"
+        if _BIT.fullmatch(self.type):
+            return "writing one bit would overwrite the other bits of its register; use a coil, or the whole register"
+        if self.exponent_address is not None:
+            return "the device can change the scale factor `sf` at any time; declare a fixed factor instead"
+        if self.width > WRITE_COUNT_MAX:
+            return f"one request writes at most {WRITE_COUNT_MAX} registers"
+        return ""
+
+    @property
+    def write_function(self) -> int:
+        """The function code that writes the field."""
+        if self.table == "coil":
+            return WRITE_COIL
+        return self.function or (WRITE_REGISTER if self.width == 1 else WRITE_REGISTERS)
 
     @property
     def polled(self) -> PolledField:
@@ -103,7 +129,7 @@ class ModbusField(NamedTuple):
 
 
 class FieldDecoder:
-    """Decodes the registers of a field's `span`. What depends only on the field is computed once."""
+    """Decodes the registers of a field's `span`, and encodes them. What depends only on the field is computed once."""
 
     def __init__(self, field: ModbusField) -> None:
         self._field = field
@@ -149,6 +175,22 @@ class FieldDecoder:
             code = f"0x{data.hex().upper()}"
             return Suspect(value, f'{code} often means "no value", so add `null={code}` or `null=none`')
         return value
+
+    def encode(self, raw: Any) -> list[int]:
+        """The registers, or the bit, that decode to an unscaled value. Raises WriteRefused if there are none."""
+        field = self._field
+        if not field.type:
+            return [int(raw)]
+        size_bytes = 2 * field.width
+        data = packed(self._format, raw) if self._format else encoded(raw, "UTF-8").ljust(size_bytes, b"\0")
+        if len(data) > size_bytes:
+            raise WriteRefused(f"the string is longer than {size_bytes} bytes")
+        if data in (field.nulls or ()):
+            raise WriteRefused('the value is the field\'s `null` code, which means "no value"')
+        registers = list(struct.unpack(f"{self._byte_order}{field.width}H", data))[:: self._step]
+        if self._format is None and self.decode(registers) != raw:
+            raise WriteRefused("a string must not be empty, contain NUL, or begin or end with white space")
+        return registers
 
 
 @lru_cache(maxsize=FIELDS_MAX)
@@ -215,6 +257,12 @@ def _with_option(field: ModbusField, name: str, text: str) -> ModbusField:
     numbers = [] if text == "none" else list(map(_integer, text.split("|")))
     if name == "unit":
         return field._replace(units=tuple(numbers))
+    if name == "function":
+        if field.table != "holding":
+            raise ValueError("`function` applies only to holding registers; remove it")
+        if numbers[0] == WRITE_REGISTER and field.width > 1:
+            raise ValueError(f"function 6 writes one register, and {field.type} has {field.width}; use `function=16`")
+        return field._replace(function=numbers[0])
     if not field.type or (name == "sf" and field.type not in FORMATS):
         raise ValueError(f"`{name}` does not apply to this type; remove it")
     if name == "sf":

@@ -55,4 +55,10 @@ def _check_fields(_address: Address, fields: Mapping[str, str]) -> Iterator[Fiel
 
 _SCHEME = Scheme("plugin", "a driver", _parse, form="plugin:DRIVER://HOST")
 _SOURCE = polled_source(_SCHEME, "headworks.connectors.plugin.runtime.source:PluginSource", _validate, _check_fields)
-SOURCES = (_SOURCE._replace(hosts=hosts_format("plugin:DRIVER://*"), driver_plugin=driver_name),)
+SOURCES = (
+    _SOURCE._replace(
+        hosts=hosts_format("plugin:DRIVER://*"),
+        driver_plugin=driver_name,
+        check_write=lambda _address, _definition, _values: None,  # only the driver knows
+    ),
+)

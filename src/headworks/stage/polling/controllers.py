@@ -10,9 +10,9 @@ import time
 from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Hashable, Mapping
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Any, Protocol, cast
 
-from headworks.connector_api.polling.driver import Bad, Device, Driver, Point, Result, Session
+from headworks.connector_api.polling.driver import Bad, Deadline, Device, Driver, Point, Result, Session, WritingSession
 
 RUNNING = ""
 PAUSE_S_MIN, PAUSE_S_MAX, PAUSE_FACTOR = 5.0, 3600.0, 4
@@ -85,6 +85,10 @@ class _CheckedSession[AddressT](Session[AddressT]):
         if reason == RUNNING:
             return await self._session.read(device, points)
         return dict.fromkeys(points, Bad(reason or "an unknown operating mode"))
+
+    async def write(self, device: Device, point: Point[AddressT], value: Any, deadline: Deadline) -> str | None:
+        """The read before a write has checked the mode."""
+        return await cast("WritingSession[AddressT]", self._session).write(device, point, value, deadline)
 
     async def close(self) -> None:
         await self._session.close()

@@ -4,9 +4,11 @@ import asyncio
 import logging
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any
+from typing import Any, NamedTuple, NoReturn, cast
 
 from headworks.connector_api.polling.driver import (
+    Bad,
+    Deadline,
     Device,
     DeviceUnavailable,
     Driver,
@@ -14,11 +16,14 @@ from headworks.connector_api.polling.driver import (
     Point,
     Result,
     Session,
+    WriteRefused,
+    WritingSession,
 )
 from headworks.errors import Error
 from headworks.native.devices import error_text
 
 CLOSE_S = 1.0
+MISSING = Bad("no result from the driver")
 log = logging.getLogger("headworks")
 
 
@@ -46,10 +51,19 @@ class LineSession:
             await self.close()
             raise
         except (Exception, SystemExit, asyncio.CancelledError) as error:
-            if (task := asyncio.current_task()) and task.cancelling():
-                raise
-            await self.close()
-            raise DeviceUnavailable(self._cause(error)) from error
+            await self._fail(error)
+
+    async def write(self, device: Device, point: Point[Any], value: object, deadline: Deadline) -> str | None:
+        """Unlike `read`, it neither connects nor repeats. Raises WriteRefused or DeviceUnavailable."""
+        if self._session is None:
+            raise WriteRefused("the connection was closed")
+        try:
+            async with asyncio.timeout(None if self._driver.applies_timeout else device.timeout_s):
+                return await cast("WritingSession[Any]", self._session).write(device, point, value, deadline)
+        except WriteRefused:
+            raise
+        except (Exception, SystemExit, asyncio.CancelledError) as error:
+            await self._fail(error)
 
     async def connected(self) -> Session[Any]:
         """The open session. Raises NoConnection."""
@@ -81,6 +95,13 @@ class LineSession:
             raise TypeError(f"`read` returned {type(results).__name__} instead of a mapping")
         return results
 
+    async def _fail(self, error: BaseException) -> NoReturn:
+        """Close the session after a driver's exception, unless the poller itself is being cancelled."""
+        if (task := asyncio.current_task()) and task.cancelling():
+            raise error
+        await self.close()
+        raise DeviceUnavailable(self._cause(error)) from error
+
     def _cause(self, error: BaseException) -> str:
         if isinstance(error, Error):
             return error.message
@@ -94,6 +115,22 @@ class LineSession:
             self._logged_bugs.add(type(error))
             log.error("the driver failed on the line of %s", self._device.name, exc_info=error)
         return f"the driver raised {type(error).__name__}: {error}"
+
+
+class SessionField(NamedTuple):
+    """See `DeviceField`."""
+
+    session: LineSession
+    device: Device
+    name: str
+    point: Point[Any]
+
+    async def read(self) -> Result:
+        results = await self.session.read(self.device, {self.name: self.point})
+        return results.get(self.name, MISSING)
+
+    async def write(self, raw: object, deadline: Deadline) -> str | None:
+        return await self.session.write(self.device, self.point, raw, deadline)
 
 
 def os_error_text(error: OSError) -> str:

@@ -1,5 +1,6 @@
 """Polls the devices of one line in turn, and keeps the state of each. Read next: `stage/polling/line_schedule.py`."""
 
+import asyncio
 import time
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import replace
@@ -10,16 +11,15 @@ from headworks.connector_api.polling.devices import PolledDevice
 from headworks.connector_api.polling.driver import Bad, DeviceUnavailable, Driver, NoConnection, Result, Suspect
 from headworks.connector_api.polling.fields import Reading
 from headworks.foundation.addresses import join_host_port
-from headworks.foundation.control_characters import one_line, strip_controls
 from headworks.foundation.sizes import NAMES_SHOWN_MAX, first_few
 from headworks.model.signals.device_readings import DeviceFault
 from headworks.stage.polling.line_schedule import TIMER_TOLERANCE, LineSchedule
-from headworks.stage.polling.line_session import LineSession
+from headworks.stage.polling.line_session import MISSING, LineSession, SessionField
+from headworks.stage.polling.reasons import printable_reason
+lazy from headworks.stage.signals.write_attempt import WriteAttempt
 
-REASON_CHARS_MAX = 300
 # A gateway is blamed without trying its other devices after so many timeouts in a row, and so long without a response.
 TIMEOUTS_MAX, SILENT_INTERVALS_MAX = 3, 2
-_MISSING = Bad("no result from the driver")
 
 
 class DeviceState:
@@ -60,9 +60,9 @@ class DeviceState:
         readings: dict[str, Reading] = dict.fromkeys(self.fields)
         reasons = {}
         for name, field in self.fields.items():
-            result = results.get(name, _MISSING)
+            result = results.get(name, MISSING)
             if isinstance(result, (Bad, Suspect)):
-                reasons[name] = _printable(result.reason)
+                reasons[name] = printable_reason(result.reason)
                 result = result.value if isinstance(result, Suspect) else None
             if result is not None:
                 try:
@@ -76,7 +76,7 @@ class DeviceState:
         """Previous values are never repeated."""
         self.readings = dict.fromkeys(self.fields)
         self.reasons = {}
-        self.outage = _printable(cause)
+        self.outage = printable_reason(cause)
         self.is_tried = True
 
 
@@ -86,6 +86,7 @@ class PolledLine:
     def __init__(self, driver: Driver[Any], states: Sequence[DeviceState], every_s: float) -> None:
         self.states = states
         self.session = LineSession(driver, states[0].device)
+        self._turn = asyncio.Lock()  # for a poll of one device, or for a write
         self._schedule = LineSchedule(len(states), every_s, states[0].device.timeout_s)
         self._suspects: set[int] = set()  # devices that have failed since the last response on this line
         self._confirmed: set[int] = set()  # devices that have failed while others responded
@@ -134,18 +135,32 @@ class PolledLine:
             state = self.states[index]
             if unreachable:
                 state.fail(unreachable)
-            elif self._schedule.is_due(index, now := time.monotonic()):
+            elif self._schedule.is_due(index, time.monotonic()):
+                await self._turn.acquire()
                 try:
-                    await self._poll_device(index, now)
+                    await self._poll_device(index, time.monotonic())
                 except NoConnection as error:
                     self._schedule.disconnected()
                     state.fail(error.message)
                     unreachable = self._outage = state.outage
+                finally:
+                    self._turn.release()
             elif not state.outage:
                 skipped += 1
                 continue
             report(state)
         return skipped
+
+    async def write(self, state: DeviceState, attempt: WriteAttempt) -> None:
+        """Write to one of the line's devices, as soon as the current poll of a device has ended."""
+        name = attempt.request.field
+        field = state.fields[name]
+        async with attempt.turn(self._turn):
+            try:
+                await attempt.perform(field, SessionField(self.session, state.device, name, field.point))
+            except asyncio.CancelledError:
+                await self.session.close()
+                raise
 
     async def _poll_device(self, index: int, now: float) -> None:
         state = self.states[index]
@@ -185,9 +200,3 @@ def lines_of(driver: Driver[Any], states: Sequence[DeviceState], every_s: float)
     for state in states:
         groups.setdefault(driver.line(state.device), []).append(state)
     return [PolledLine(driver, group, every_s) for group in groups.values()]
-
-
-def _printable(reason: object) -> str:
-    """A driver may quote a device's response."""
-    text = str(reason)[:REASON_CHARS_MAX].encode(errors="replace").decode()
-    return one_line(strip_controls(text)) or "unknown error"

@@ -14,7 +14,7 @@ import msgspec
 
 from headworks.connector_api.lists.device_lists import column_types, unpack
 from headworks.connector_api.polling.devices import PolledDevice
-from headworks.connector_api.polling.driver import Driver
+from headworks.connector_api.polling.driver import Driver, WriteRefused
 from headworks.errors import Unavailable
 from headworks.foundation.durations import duration
 from headworks.foundation.sizes import first_few
@@ -35,6 +35,7 @@ from headworks.stage.signals.background_source import BackgroundSource
 from headworks.stage.signals.named_values import publish_values
 from headworks.streams.log.record_batch import Headers, Record
 from headworks.unit.outbox import ReadingColumns
+lazy from headworks.stage.signals.write_attempt import WriteAttempt
 
 GATHER_S = 0.2  # the records of a round wait this long for slower lines
 LATE_S = 1.0  # between the batches of those lines
@@ -97,6 +98,17 @@ class PolledSource(BackgroundSource):
                     await asyncio.sleep(schedule.due_at - time.monotonic())
         finally:
             await self._disconnect()
+
+    async def perform_write(self, attempt: WriteAttempt) -> None:
+        if not self._driver.can_write:
+            raise WriteRefused(f"the driver of {self.address.shown} cannot write")
+        request = attempt.request
+        for line in self._lines:
+            for state in line.states:
+                if state.device.name == request.device and request.field in state.fields:
+                    await line.write(state, attempt)
+                    return
+        raise WriteRefused(f"the stage reads no field `{request.field}` from a device `{request.device}`")
 
     def status(self) -> SourceStatus:
         return SourceStatus(

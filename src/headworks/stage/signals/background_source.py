@@ -10,12 +10,15 @@ from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from itertools import accumulate
 
+from headworks.connector_api.polling.driver import WriteRefused
+from headworks.model.signals.writes import FieldWrite, WriteResult
 from headworks.native import event_loop
 from headworks.records.frames import Frame, value_bytes
 from headworks.stage.live_source import ANY_DEVICE, LiveSource, Unread
 from headworks.stage.missed_input import Cause
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Record
+lazy from headworks.stage.signals.write_attempt import WriteAttempt
 
 BUFFER_BYTES_MAX = 16 << 20  # of the record values that wait for the topic
 TAKEN_BYTES_MAX = 2 << 20  # for one commit
@@ -29,10 +32,20 @@ class _LoopThread(threading.Thread):
         self._runner = asyncio.Runner(loop_factory=event_loop.new_loop)
         self._loop = self._runner.get_loop()
         self._task = self._loop.create_task(work)
+        self._further_tasks: set[asyncio.Task[None]] = set()  # the loop has only weak references
 
     def run(self) -> None:
         with self._runner, suppress(asyncio.CancelledError):
             self._loop.run_until_complete(self._task)
+
+    def submit(self, work: Callable[[], Coroutine[None, None, None]]) -> None:
+        """Run a further task, which ends with the thread. Raises RuntimeError if the loop is closed."""
+        self._loop.call_soon_threadsafe(lambda: self._start_task(work()))
+
+    def _start_task(self, work: Coroutine[None, None, None]) -> None:
+        task = self._loop.create_task(work)
+        self._further_tasks.add(task)
+        task.add_done_callback(self._further_tasks.remove)
 
     def stop(self) -> None:
         """A second cancellation interrupts the wait for an unresponsive server."""
@@ -77,6 +90,22 @@ class BackgroundSource(LiveSource):
     def current_warning(self) -> str:
         """Called from the delivery's thread."""
         raise NotImplementedError
+
+    def write(self, request: FieldWrite) -> WriteResult:
+        """Write one field of a device, at most once. Any other thread may call it, and it never raises.
+
+        It returns no later than `write_attempt.FINISH_S` after the request's deadline.
+        """
+        attempt = WriteAttempt(request)
+        if (thread := self._thread) is not None:
+            with suppress(RuntimeError):
+                thread.submit(lambda: attempt.run(self.perform_write(attempt)))
+                return attempt.wait()
+        return WriteResult("refused", "the stage is not running")
+
+    async def perform_write(self, attempt: WriteAttempt) -> None:
+        """Find the field, take a turn on its connection, and call `attempt.perform`. Runs beside `collect`."""
+        raise WriteRefused(f"cannot write to {self.address.shown}")
 
     def emit(self, records: Sequence[Record]) -> None:
         """Buffer records, which the caller must not change afterwards. An overflow drops the oldest."""

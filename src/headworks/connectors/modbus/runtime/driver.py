@@ -1,13 +1,23 @@
 """The Modbus driver of the poller. Read next: `unit.py` for the requests, and `modbus/fields.py` for decoding."""
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Hashable, Mapping
 from typing import Any, ClassVar
 
-from headworks.connector_api.polling.driver import Device, DeviceUnavailable, Driver, DriverOption, Point, Result
+from headworks.connector_api.polling.driver import (
+    Deadline,
+    Device,
+    DeviceUnavailable,
+    Driver,
+    DriverOption,
+    Point,
+    Result,
+    WriteRefused,
+    plan_key,
+)
 from headworks.connectors.modbus.addresses import PORT
-from headworks.connectors.modbus.fields import ADDRESSES, GAP, ModbusField, parse_definition
-from headworks.connectors.modbus.runtime.link import ModbusLink
+from headworks.connectors.modbus.fields import ADDRESSES, GAP, ModbusField, decoder_of, parse_definition
+from headworks.connectors.modbus.runtime.link import ModbusLink, check_written, write_request
 from headworks.connectors.modbus.runtime.serial_link import SerialLink
 from headworks.connectors.modbus.runtime.tcp_link import ResponseTimer, TcpLink
 from headworks.connectors.modbus.runtime.unit import ModbusUnit
@@ -15,23 +25,40 @@ from headworks.foundation.durations import duration
 
 
 class ModbusSession:
-    """See `Session`. `units` has the request plan of each device, which outlasts a session."""
+    """See `WritingSession`. The request plans, and the names of the devices that owe a response, outlast a session."""
 
-    def __init__(self, link: ModbusLink, units: dict[str, ModbusUnit]) -> None:
+    def __init__(self, link: ModbusLink, units: dict[Hashable, ModbusUnit], overdue: set[str]) -> None:
         self.link = link
         self._units = units
+        self._overdue = overdue
 
     async def read(self, device: Device, points: Mapping[str, Point[ModbusField]]) -> Mapping[str, Result]:
-        if device.name not in self._units:
+        key = plan_key(device, points)
+        if key not in self._units:
             fields = {name: point.address for name, point in points.items()}
-            self._units[device.name] = ModbusUnit(fields, device.options["batch"], device.options["gap"])
+            self._units[key] = ModbusUnit(fields, device.options["batch"], device.options["gap"])
         try:
-            results = await self._units[device.name].read(self.link, device)
+            results = await self._units[key].read(self.link, device, owes_response=device.name in self._overdue)
         except DeviceUnavailable:
+            self._overdue.add(device.name)
             await self.link.release()
             raise
+        self._overdue.discard(device.name)
         await self.link.release()
         return results
+
+    async def write(self, device: Device, point: Point[ModbusField], value: Any, deadline: Deadline) -> None:
+        unit = device.options["unit_id"]
+        if unit == 0 and device.options["framing"]:
+            raise WriteRefused("unit 0 is the broadcast address of a serial line")
+        request = write_request(unit, point.address, decoder_of(point.address).encode(value))
+        try:
+            check_written(request, await self.link.write(device, request, deadline))
+        except DeviceUnavailable:
+            self._overdue.add(device.name)
+            raise
+        finally:
+            await self.link.release()
 
     async def close(self) -> None:
         self.link.close()
@@ -42,6 +69,7 @@ class ModbusDriver(Driver[ModbusField]):
 
     default_port = PORT
     applies_timeout = True
+    can_write = True
     options: ClassVar = {
         "unit_id": DriverOption(int, 1, per_device=True),
         "connect_delay": DriverOption(duration, 0.0),
@@ -58,11 +86,13 @@ class ModbusDriver(Driver[ModbusField]):
 
     def __init__(self) -> None:
         logging.getLogger("pymodbus").setLevel(logging.CRITICAL)
-        self._units: dict[str, ModbusUnit] = {}
+        self._units: dict[Hashable, ModbusUnit] = {}
+        self._overdue: set[str] = set()
         self._timer = ResponseTimer()
 
     def point(self, address: str, options: Mapping[str, Any]) -> Point[ModbusField]:
         return parse_definition(address, options["order"]).point
 
     async def connect(self, device: Device) -> ModbusSession:
-        return ModbusSession(TcpLink(device, self._timer) if device.host else SerialLink(device), self._units)
+        link = TcpLink(device, self._timer) if device.host else SerialLink(device)
+        return ModbusSession(link, self._units, self._overdue)

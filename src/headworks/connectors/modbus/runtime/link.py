@@ -7,13 +7,15 @@ exception 3, which would be indistinguishable from a device's refusal of the add
 import struct
 from typing import Any, Protocol
 
-from headworks.connector_api.polling.driver import Device, DeviceUnavailable
-from headworks.connectors.modbus.fields import BIT_TABLES
+from headworks.connector_api.polling.driver import Deadline, Device, DeviceUnavailable, WriteRefused
+from headworks.connectors.modbus.fields import BIT_TABLES, WRITE_COIL, WRITE_REGISTERS, ModbusField
 from headworks.errors import Refused
 
 FUNCTION_CODES = {"coil": 1, "discrete": 2, "holding": 3, "input": 4}
 _EXCEPTIONS = {1: "illegal function", 2: "illegal address", 3: "illegal value", 4: "device failure", 6: "device busy"}
 _GATEWAY_EXCEPTIONS = (10, 11)
+_UNEXECUTED_EXCEPTIONS = (1, 2, 3, 6, 10)  # the others can follow a write that has taken effect
+_COIL_ON = 0xFF00
 _EXCEPTION_FLAG = 0x80  # in the function code
 _REQUEST = struct.Struct(">BBHH")  # unit, function code, address and count
 
@@ -23,12 +25,15 @@ class IllegalAddress(Refused):
 
 
 class ModbusLink(Protocol):
-    """Read-only access to the units of a line. It connects on demand, and discards bytes between requests."""
+    """Access to the units of a line. It connects on demand, and discards bytes between requests."""
 
     drain_s: float  # the wait for late responses; 0 if transaction ids identify them
 
     async def read(self, device: Device, table: str, start: int, count: int) -> list[int]:
         """Raises Refused if the device rejects this request, and otherwise DeviceUnavailable or NoConnection."""
+
+    async def write(self, device: Device, request: bytes, deadline: Deadline) -> bytes:
+        """Send a `write_request` once, and return its `next_response`. Raises WriteRefused only if it was not sent."""
 
     async def release(self) -> None:
         """Called after the requests of one poll of one unit."""
@@ -40,6 +45,33 @@ class ModbusLink(Protocol):
 def read_request(unit: int, table: str, start: int, count: int) -> bytes:
     """A request without its framing."""
     return _REQUEST.pack(unit, FUNCTION_CODES[table], start, count)
+
+
+def write_request(unit: int, field: ModbusField, values: list[int]) -> bytes:
+    """A request without its framing. `values` are the registers, or the bit."""
+    function = field.write_function
+    if function == WRITE_REGISTERS:
+        count = len(values)
+        return _REQUEST.pack(unit, function, field.address, count) + struct.pack(f">B{count}H", 2 * count, *values)
+    return _REQUEST.pack(unit, function, field.address, _COIL_ON * values[0] if function == WRITE_COIL else values[0])
+
+
+def check_written(request: bytes, response: bytes) -> None:
+    """Raises WriteRefused, or DeviceUnavailable if the outcome is unknown.
+
+    The response echoes the function code and the address. The rest may be a value that the device has altered.
+    """
+    function = request[1]
+    if is_exception(response) and response[0] == function | _EXCEPTION_FLAG:
+        failure = WriteRefused if response[1] in _UNEXECUTED_EXCEPTIONS else DeviceUnavailable
+        raise failure(f"the response to function {function} was {_exception_text(response[1])}")
+    if not response.startswith(request[1:4]):
+        raise DeviceUnavailable("the response does not match the request")
+
+
+def _exception_text(code: int) -> str:
+    name = "gateway failure" if code in _GATEWAY_EXCEPTIONS else _EXCEPTIONS.get(code, "request rejected")
+    return f"{name} (exception {code})"
 
 
 def next_response(framer: Any, received: bytes, unit: int, transaction: int) -> tuple[int, bytes | None]:
@@ -68,9 +100,7 @@ def values_of(response: bytes, unit: int, table: str, count: int) -> list[int]:
     if is_exception(response):
         if (code := response[1]) in _GATEWAY_EXCEPTIONS:
             raise DeviceUnavailable(f"the gateway cannot reach unit {unit} (exception {code})")
-        raise (IllegalAddress if code in (2, 3) else Refused)(
-            f"{_EXCEPTIONS.get(code, 'request rejected')} (exception {code})"
-        )
+        raise (IllegalAddress if code in (2, 3) else Refused)(_exception_text(code))
     if len(response) >= 2 and response[0] == FUNCTION_CODES[table]:
         size_bytes, data = response[1], response[2:]
         if table in BIT_TABLES:

@@ -16,7 +16,7 @@ from pymodbus.client import ModbusSerialClient
 from pymodbus.exceptions import ConnectionException
 lazy from serial import Serial
 
-from headworks.connector_api.polling.driver import Device, DeviceUnavailable, NoConnection
+from headworks.connector_api.polling.driver import Deadline, Device, DeviceUnavailable, NoConnection, WriteRefused
 from headworks.connector_api.serial_ports import serial_settings
 from headworks.connectors.modbus.runtime.link import is_exception, next_response, read_request, values_of
 from headworks.native.devices import SerialSettingsError, is_port_busy
@@ -42,6 +42,9 @@ class SerialLink:
         unit = device.options["unit_id"]
         return await asyncio.wrap_future(self._thread.submit(self._read, unit, table, start, count))
 
+    async def write(self, device: Device, request: bytes, deadline: Deadline) -> bytes:
+        return await asyncio.wrap_future(self._thread.submit(self._write, request, deadline))
+
     async def release(self) -> None:
         await asyncio.wrap_future(self._thread.submit(self._unlock))
 
@@ -53,20 +56,29 @@ class SerialLink:
     def _read(self, unit: int, table: str, start: int, count: int) -> list[int]:
         response = None
         try:
-            response = self._request(unit, table, start, count)
+            response = self._request(read_request(unit, table, start, count))
             return values_of(response, unit, table, count)
         except DeviceUnavailable:
             if response is None or not is_exception(response):
                 self._closed.wait(self.drain_s)  # a late response would pass for the response to the next request
             raise
 
-    def _request(self, unit: int, table: str, start: int, count: int) -> bytes:
+    def _write(self, request: bytes, deadline: Deadline) -> bytes:
+        try:
+            return self._request(request, deadline)
+        except NoConnection as error:
+            raise WriteRefused(error.message) from error
+        except DeviceUnavailable:
+            self._closed.wait(self.drain_s)
+            raise
+
+    def _request(self, request: bytes, deadline: Deadline | None = None) -> bytes:
         self._closed.wait(self._ready_at - time.monotonic())
         try:
             if self._client is None:
-                self._client = self._open_port()
+                self._client = self._open_port(deadline.remaining_s if deadline else LOCK_WAIT_S_MAX)
                 self._closed.wait(self._options["connect_delay"])
-            return self._exchange(read_request(unit, table, start, count), unit)
+            return self._exchange(request, deadline)
         except ConnectionException as error:
             raise DeviceUnavailable("the connection was closed") from error
         except (OSError, SerialSettingsError, ValueError) as error:
@@ -75,9 +87,13 @@ class SerialLink:
         finally:
             self._ready_at = time.monotonic() + self._options["delay"]
 
-    def _exchange(self, request: bytes, unit: int) -> bytes:
+    def _exchange(self, request: bytes, send_by: Deadline | None) -> bytes:
         client, received = self._client, b""
-        client.send(client.framer.intern_encode(request, 0))
+        unit = request[0]
+        frame = client.framer.intern_encode(request, 0)
+        if send_by is not None:
+            send_by.check()
+        client.send(frame)
         deadline = time.monotonic() + self._timeout_s
         while chunk := client.recv(None):
             received += chunk
@@ -96,11 +112,11 @@ class SerialLink:
                 client.close()
             self._closed.wait(2 * LOCK_RETRY_S)  # lets a waiting stage take the port
 
-    def _open_port(self) -> ModbusSerialClient:
+    def _open_port(self, wait_s: float) -> ModbusSerialClient:
         options = self._options
         settings: dict[str, Any] = serial_settings(options) | {"timeout": self._timeout_s}
         client = ModbusSerialClient(self._path, framer=FramerType(options["framing"] or "rtu"), **settings)
-        deadline = time.monotonic() + LOCK_WAIT_S_MAX
+        deadline = time.monotonic() + wait_s
         while not client.socket:
             try:
                 client.socket = Serial(self._path, exclusive=True, write_timeout=self._timeout_s, **settings)

@@ -10,7 +10,7 @@ from typing import Any
 from pymodbus import FramerType
 from pymodbus.framer import FRAMER_NAME_TO_CLASS
 
-from headworks.connector_api.polling.driver import Device, DeviceUnavailable, NoConnection
+from headworks.connector_api.polling.driver import Deadline, Device, DeviceUnavailable, NoConnection, WriteRefused
 from headworks.connectors.modbus.fields import BIT_TABLES
 from headworks.connectors.modbus.runtime.link import (
     FUNCTION_CODES,
@@ -126,19 +126,44 @@ class TcpLink:
                 self.close()
             raise
 
+    async def write(self, device: Device, request: bytes, deadline: Deadline) -> bytes:
+        await asyncio.sleep(self._ready_at - time.monotonic())
+        self._unit = device.options["unit_id"]
+        self._transaction = self._transaction % 0xFFFF + 1
+        self._usual_head = b""
+        frame = self._framer.intern_encode(request, self._transaction)
+        try:
+            connection = self._socket or await self._open()
+        except NoConnection as error:
+            raise WriteRefused(error.message) from error
+        try:
+            with deadline.guard(connection):
+                response: bytes = await self._exchange(connection, frame, device.timeout_s)
+        except OSError as error:
+            self.close()
+            await asyncio.sleep(self.drain_s)
+            cause = f"no response within {self._timeout_s:g}s" if isinstance(error, TimeoutError) else ""
+            raise DeviceUnavailable(cause or "the connection was closed") from error
+        finally:
+            self._ready_at = time.monotonic() + self._delay_s
+        return response
+
     async def _request(self, frame: bytes, timeout_s: float) -> Any:
         if self._socket is not None:
             try:
                 return await self._exchange(self._socket, frame, timeout_s)
             except ConnectionError:  # many devices close idle connections
                 self.close()
+        return await self._exchange(await self._open(), frame, timeout_s)
+
+    async def _open(self) -> socket.socket:
         try:
             self._socket = connection = await self._connect()
         except OSError as error:
             raise NoConnection(os_error_text(error)) from error
         asyncio.get_running_loop().add_reader(connection, self._on_readable, connection)
         await asyncio.sleep(self._connect_delay_s)
-        return await self._exchange(connection, frame, timeout_s)
+        return connection
 
     async def _connect(self) -> socket.socket:
         loop, failure = asyncio.get_running_loop(), OSError()

@@ -6,7 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
 
-from headworks.connector_api.polling.driver import Bad, Device, DeviceUnavailable, Result
+from headworks.connector_api.polling.driver import Bad, Device, Result
 from headworks.connectors.modbus.fields import (
     ADDRESSES,
     FieldDecoder,
@@ -46,17 +46,11 @@ class ModbusUnit:
     def __init__(self, fields: Mapping[str, ModbusField], count_max: int, gap_max: int) -> None:
         self._decoders, self._requests = _first_plan(tuple(fields.items()), count_max, gap_max)
         self._failed: ReadRequest | None = None  # it had no response in the previous poll
-        self._owes_response = False
 
-    async def read(self, link: ModbusLink, device: Device) -> dict[str, Result]:
-        """Raises DeviceUnavailable or NoConnection."""
-        poll = _Poll(link, device, may_get_late_response=self._owes_response and link.drain_s > 0)
-        try:
-            self._requests = await self._read_all(self._requests, poll)
-        except DeviceUnavailable:
-            self._owes_response = True
-            raise
-        self._owes_response = False
+    async def read(self, link: ModbusLink, device: Device, *, owes_response: bool = False) -> dict[str, Result]:
+        """`owes_response`: the unit's last request has failed. Raises DeviceUnavailable or NoConnection."""
+        poll = _Poll(link, device, may_get_late_response=owes_response and link.drain_s > 0)
+        self._requests = await self._read_all(self._requests, poll)
         return poll.results
 
     async def _read_all(self, requests: list[ReadRequest], poll: _Poll) -> list[ReadRequest]:
