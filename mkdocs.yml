@@ -62,6 +62,7 @@ nav:
       - devices/alert-rules.md
       - devices/trends.md
       - devices/shift.md
+      - devices/writes.md
       - devices/telegraf.md
       - devices/drivers.md
   - Topics and history:

@@ -295,6 +295,7 @@ stages:                         # services that move records; they also accept a
     to: parquet:archive/?every=1d
   alarms: {from: warm, to: alarms, command: [awk, "/pump-1/"]}   # a program that reads and writes JSON lines
   # meter: {from: "modbus://plc/1", to: readings, fields: {level: holding 0 int16 * 0.01}}   # needs the extra modbus
+  #   with `writable: {level: {min: 0.5, max: 2, values: [0], confirm: true, per_day: 100}}`, it can also write
   # meters: {from: "modbus://*/1", to: readings, hosts: "csv:meters.csv", tags: "csv:registers.csv"}
   hooks:
     from: webhook:/levels

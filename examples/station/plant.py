@@ -1,8 +1,8 @@
 """A simulation of a sewage pumping station, advanced by `step`.
 
 Sewage flows into a tank, most of it in the morning and the evening. When the level reaches START_M, the pump starts and
-drains the tank to STOP_M. Heavy rain exceeds the pump's capacity. Now and then a rag clogs the pump, which reduces the
-flow and heats the motor.
+drains the tank to its stop level, a setpoint. Heavy rain exceeds the pump's capacity. Now and then a rag clogs the
+pump, which reduces the flow and heats the motor.
 
 `past` simulates the days before the station's start. history.py loads them, and plc.py continues from their end.
 """
@@ -13,7 +13,7 @@ import time
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
-START_M, STOP_M, RIM_M = 2.4, 0.8, 4.0
+START_M, RIM_M = 2.4, 4.0
 PUMP_M3H = 140.0
 HOUR_S, DAY_S = 3600, 86_400
 PAST_S, PAST_STEP_S = 5 * DAY_S, 60
@@ -29,6 +29,7 @@ class Plant:
     sewage_m3h: float  # the daily mean
     at: float = 0.0
     level_m: float = 1.6
+    stop_level_m: float = 0.8
     running: bool = False
     flow_m3h: float = 0.0  # out, through the pump
     pressure_bar: float = 0.3
@@ -39,13 +40,14 @@ class Plant:
 
 
 STATIONS = {1: Plant(60.0, 52.0), 2: Plant(75.0, 44.0), 3: Plant(36.0, 60.0)}  # by Modbus unit ID
-REGISTERS = 5  # see `to_registers`
+REGISTERS = 6  # see `to_registers`
+STOP_LEVEL = 5  # the address of the setpoint, in centimetres
 STORM = REGISTERS  # the address of a write-only register
 
 
 def step(plant: Plant, seconds: float, chance: random.Random) -> Plant:
     """Advance the simulation by up to a minute. The result is deterministic for a given random seed."""
-    running = plant.level_m > STOP_M if plant.running else plant.level_m >= START_M
+    running = plant.level_m > plant.stop_level_m if plant.running else plant.level_m >= START_M
     clog_left_s = max(0.0, plant.clog_left_s - seconds)
     if chance.random() < seconds / (12 * HOUR_S) and running:
         clog_left_s = CLOG_S
@@ -101,4 +103,4 @@ def _towards(now: float, goal: float, seconds: float, time_constant_s: float) ->
 def to_registers(plant: Plant) -> list[int]:
     """The holding registers from address 0, which the stage `pumps` scales back."""
     values = plant.level_m * 1000, plant.flow_m3h * 10, plant.pressure_bar * 1000, plant.temperature_c * 10
-    return [*map(round, values), int(plant.running)]
+    return [*map(round, values), int(plant.running), round(plant.stop_level_m * 100)]

@@ -18,7 +18,10 @@ stages:                     # collect, transform and store records without code
       pressure: holding 2 uint16 * 0.001
       temperature: holding 3 uint16 * 0.1
       running: holding 4 bit0
-    units: {level: m, flow: m³/h, pressure: bar, temperature: °C}
+      stop_level: holding 5 uint16 * 0.01
+    writable:               # `hw values write pump-1 stop_level 1.2`
+      stop_level: {min: 0.5, max: 2}
+    units: {level: m, flow: m³/h, pressure: bar, temperature: °C, stop_level: m}
     to: readings
     depends_on: {plc: ready}
 

@@ -11,7 +11,7 @@ from typing import Any
 from pymodbus.server import ModbusTcpServer
 from pymodbus.simulator import DataType, SimData, SimDevice
 
-from plant import DAY_S, REGISTERS, STATIONS, STORM, past, step, to_registers, with_rain
+from plant import DAY_S, REGISTERS, STATIONS, STOP_LEVEL, STORM, past, step, to_registers, with_rain
 
 STORM_M3H, STORM_LEVEL_M = 400.0, 3.2
 STORM_SPEED = 150  # times real time, so that the tank fills within a minute
@@ -45,6 +45,8 @@ class Plc:
         if written and address <= STORM < address + len(written) and written[STORM - address]:
             self.is_stormy = True
             print("storm started")
+        if written and address <= STOP_LEVEL < address + len(written):
+            self.plant = replace(self.plant, stop_level_m=written[STOP_LEVEL - address] / 100)
         registers[:REGISTERS] = to_registers(self.plant)
 
 

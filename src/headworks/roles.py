@@ -6,14 +6,15 @@ from typing import Literal
 from headworks.errors import Denied
 from headworks.names import app_of
 
-Role = Literal["viewer", "responder", "operator", "planner", "deployer", "admin"]
+Role = Literal["viewer", "responder", "controller", "operator", "planner", "deployer", "admin"]
 INCLUDED_ROLES: dict[str, tuple[Role, ...]] = {
     "viewer": ("viewer",),
     "responder": ("viewer", "responder"),
+    "controller": ("viewer", "responder", "controller"),
     "operator": ("viewer", "responder", "operator"),
     "planner": ("viewer", "planner"),
     "deployer": ("viewer", "deployer"),
-    "admin": ("viewer", "responder", "operator", "planner", "deployer", "admin"),
+    "admin": ("viewer", "responder", "controller", "operator", "planner", "deployer", "admin"),
 }
 _FULL_NAME = r"[\w-]+/[\w-]+(\.\d+)?(#\d+)?(@[\w.-]+)?(#\d+)?"
 

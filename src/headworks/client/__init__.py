@@ -41,6 +41,7 @@ from headworks.client.responses import (
     Units,
     UnitShape,
     Why,
+    WriteResponse,
 )
 from headworks.errors import Corrupt, Unavailable, from_dict
 from headworks.foundation.http_client import with_query
@@ -49,6 +50,7 @@ from headworks.names import EVERY, is_instance, named_run, on_node, split_node
 lazy from headworks.client.node_output import all_lines
 lazy from headworks.client.offline import platform, reason_of, unavailable_reason, units
 lazy from headworks.client.offline_health import health
+lazy from headworks.client.writes import send_write
 lazy from headworks.foundation.redact import Redactor
 lazy from headworks.host.output.files import has_directory, instances, was_unit
 lazy from headworks.host.output.lines import Line
@@ -358,6 +360,24 @@ class Client:
                 timeout_s=self._read_timeout_s + (wait_s or 0),
             )
         )
+
+    def write(
+        self,
+        device: str,
+        field: str,
+        value: bool | float | str,
+        *,
+        expect: bool | float | str | None = None,
+        note: str = "",
+        stage: str = "",
+    ) -> WriteResponse:
+        """Write a field of a device on the client's `node`, at most once and within five seconds (`hw.write/1`).
+
+        Check the response's `outcome`: `confirmed`, `refused`, `accepted` or `unknown`. An exception means that the
+        request was invalid or not authorised, and was not sent.
+        """
+        request = {"device": device, "field": field, "value": value, "expect": expect, "note": note, "stage": stage}
+        return send_write(self.home, {**request, "node": self.node or ""})
 
     def apply(self, spec: Any, *, by: str = "", allow_deletion: bool = False, **expect: str | None) -> Config:
         """Atomically apply a configuration, given as a `PlatformSpec` in built-in types.

@@ -16,7 +16,7 @@ from typing import Any
 from headworks.foundation import files
 from headworks.home import Layout
 from headworks.native.accounts import effective_uid
-from headworks.native.files import open_descriptor
+from headworks.native.files import open_descriptor, sync_all
 from headworks.native.locks import lock_file
 
 FILES_MAX = 10_000
@@ -32,10 +32,22 @@ class PendingChange:
 
     def begin(self, record: Mapping[str, Any]) -> None:
         """Write and lock the file. A full disk must not prevent the change, which may be the one that frees space."""
-        with suppress(OSError), self._in_directory():
+        with suppress(OSError):
+            self._create(record)
+
+    def begin_durably(self, record: Mapping[str, Any]) -> None:
+        """Like `begin`, for a change that must not be made without its record. Raises OSError."""
+        sync_all(self._create(record))
+        for directory in self._path.parents[:2]:  # the first one may be new
+            files.sync(directory)
+
+    def _create(self, record: Mapping[str, Any]) -> int:
+        with self._in_directory():
             self._lock = open_descriptor(self._path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
             lock_file(self._lock)
-            os.write(self._lock, json.dumps(record).encode())
+            with open(self._lock, "wb", closefd=False) as file:
+                file.write(json.dumps(record).encode())
+        return self._lock
 
     def finish(self, record: Mapping[str, Any]) -> None:
         """Store the final record durably. Raises OSError."""

@@ -7,6 +7,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from headworks.errors import Refused
+from headworks.model.signals.writes import DeviceWrite
 
 Risk = Literal["data", "protection"]
 # accepted: carried out in the background. started: `hw` does not see the result. interrupted: the result is unknown.
@@ -91,7 +92,7 @@ class ChangeRecord(Struct, omit_defaults=True):
     """An entry of the change history, filled in while the change is made.
 
     `account` is the authenticated caller if `by` is only reported by the client. `omitted` counts the settings that did
-    not fit into `plan`. `key` is the request's `Idempotency-Key`.
+    not fit into `plan`. `key` is the request's `Idempotency-Key`. `write` is set for a write to a device.
     """
 
     id: str
@@ -109,3 +110,4 @@ class ChangeRecord(Struct, omit_defaults=True):
     plan: list[SettingChange] = []
     omitted: int = 0
     key: str = ""
+    write: DeviceWrite | None = None

@@ -8,8 +8,8 @@ A device is one key in the topic of a live source, and a signal is one of its fi
 `states.py` alone decides whether a device is good, bad, stale or disconnected. `labels.py` reads labels from lists and
 records, and `readings.py` turns records into readings. `index.py` keeps the devices sorted and counted, and
 `rechecks.py` tracks which of them have changed. `limits.py` reports dropped devices, and `last_seen.py` keeps those of
-unreachable nodes. `catalog.py` and `live.py` search signals, and `annotations.py` selects the notes and alarms of a
-trend.
+unreachable nodes. `catalog.py` and `live.py` search signals, and `annotations.py` selects the marks of a trend.
+`writable_readings.py`, `write_limits.py` and `write_access.py` decide whether a write to a device is permitted.
 
 For the history, `collection_log.py` records when each source was collecting, `collection_topics.py` finds the topics
 that this concerns, and `timelines.py` decides for how long each stored reading was valid. `moves.py` makes that

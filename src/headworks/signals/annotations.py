@@ -1,4 +1,4 @@
-"""Decides which notes and alarm episodes belong on the trends of some devices. Pure.
+"""Decides which notes, writes and alarm episodes belong on the trends of some devices. Pure.
 
 A device keeps its key in the topics that stages derive from its own, so a note on `oven-3` in `readings` also appears
 on its averages in `minutes`.
@@ -11,6 +11,7 @@ from headworks.model.alarms.episodes import Episode
 from headworks.model.signals.catalog import DeviceRef
 from headworks.model.signals.devices import split_device_id
 from headworks.model.signals.notebook import TrendNote
+from headworks.model.signals.writes import DeviceWrite
 from headworks.model.stage.specs import SHARED, without_topic_options
 
 
@@ -38,6 +39,11 @@ class ShownDevices:
     def has_note(self, note: TrendNote) -> bool:
         """Whether a note names one of the devices."""
         return any(map(self._has, note.devices))
+
+    def has_write(self, write: DeviceWrite) -> bool:
+        """Whether a write may have changed one of the devices."""
+        topic = self._forwarded.get((write.node, write.stage), "")
+        return write.outcome != "refused" and self._has(DeviceRef(topic, write.device, write.node))
 
     def has_episode(self, episode: Episode) -> bool:
         """Whether it is a violation by one of the devices or their whole topic, or the failure of one of them."""

@@ -11,7 +11,7 @@ The first of these that applies is the state:
 Times are on the monotonic clock, which stages share with the system process.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from fnmatch import fnmatchcase
 from itertools import islice, takewhile
 from math import inf
@@ -38,6 +38,7 @@ from headworks.model.signals.device_readings import (
 )
 from headworks.model.signals.devices import DeviceState, Labels
 from headworks.model.signals.validity import ON_CHANGE, UNKNOWN, Quality, Timing, worst
+from headworks.model.signals.writes import WritableField
 from headworks.records.event_order import is_late
 from headworks.signals.intervals import (
     SCORE_MAX,
@@ -53,6 +54,7 @@ from headworks.signals.intervals import (
 from headworks.signals.labels import TopicLabels, field_labels
 from headworks.signals.readings import READINGS_MAX, SHAPES_MAX, failed_fields, is_discrete, numeric_fields, quality_of
 from headworks.signals.rechecks import Bookmark, Due, LearnedIntervals, PeerIntervals, Rechecks
+from headworks.signals.writable_readings import WritableReadings
 
 SILENT_TOGETHER_MIN = 3  # devices whose silence is blamed on a common cause, such as a frozen broker
 SILENT_SPREAD = 1.5  # intervals between their last messages, at most
@@ -76,6 +78,13 @@ class StageSettings(NamedTuple):
     labels: TopicLabels = TopicLabels()
     interval_s: float = 0.0  # see `StageSpec.device_interval_s`
     silence_rules: Sequence[RuleSpec] = ()
+    writable: WritableReadings | None = None
+
+    def writable_among(self, key: str, fields: Iterable[str]) -> dict[str, WritableField]:
+        """The limits of the writable readings of a device."""
+        if self.writable is None:
+            return {}
+        return {field: limits for field in fields if (limits := self.writable.limits(key, field))}
 
 
 class _Expiry(NamedTuple):

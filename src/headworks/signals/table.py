@@ -26,6 +26,7 @@ from headworks.signals.index import DeviceIndex
 from headworks.signals.labels import TopicLabels, topic_labels
 from headworks.signals.readings import readings_of
 from headworks.signals.states import DeviceHealth, StageDevices, StageSettings, reading_state
+from headworks.signals.writable_readings import WritableReadings
 from headworks.values.types import Value
 
 SNAPSHOT_NAME = "devices.msgpack"
@@ -295,6 +296,7 @@ class DeviceTable:
             self.topic_labels(topic),
             unit.stage.device_interval_s,
             silence_rules=[rule for rule in rules if rule.silent_s and rule.notifies and not rule.by],
+            writable=WritableReadings(unit.stage) if unit.stage.writable else None,
         )
 
 

@@ -22,8 +22,10 @@ from headworks.stage.interface import Ends
 from headworks.stage.kafka.topic_target import TopicTarget
 from headworks.stage.live_source import ANY_DEVICE, LiveSource
 from headworks.stage.route import Route
+from headworks.stage.run_context import current_run
 from headworks.stage.signals.feed import DeviceFeed
 from headworks.stage.signals.topic_tail import edge_offsets
+from headworks.stage.signals.writes import accept_writes
 from headworks.stage.tick.tick import Tick
 from headworks.stage.transforms.transform import Result, Transform, Unchanged
 from headworks.streams.client.interface import END
@@ -59,6 +61,11 @@ class LiveSourceDelivery(Delivery):
     def advice(self) -> str:
         """See `LiveSource.advice`."""
         return self._live_source.advice
+
+    def offer_writes(self) -> None:
+        """Let the system process send writes, if the source can carry them out."""
+        if self._live_source.has_own_thread:
+            accept_writes(current_run().unit, cast("BackgroundSource", self._live_source).write)
 
     def is_device_warning(self, warning: str) -> bool:
         """Whether a warning only sums up devices that have conditions of their own."""

@@ -75,6 +75,8 @@ def run_stage(stopping: PollableEvent, before_start: Callable[[], None] = lambda
     active = PollableEvent()
     for delivery in deliveries:
         delivery.on_active = active.set
+        if isinstance(delivery, LiveSourceDelivery):
+            delivery.offer_writes()
     seats = [Seat(delivery, stopping) for delivery in deliveries]
     for seat in seats:
         seat.start()

@@ -41,6 +41,7 @@ from headworks.system.replicas.guards import await_restart_turn
 from headworks.system.secrets.distribution import SecretDistribution
 from headworks.system.secrets.queued_secrets import SecretInbox
 from headworks.system.signals.notebook import Notebook
+from headworks.system.signals.writer import DeviceWriter
 from headworks.system.transport.server import Server
 from headworks.system.unit_data.collection_spans import CollectionSpans
 from headworks.system.unit_data.station_devices import StationDevices
@@ -63,6 +64,7 @@ def with_observers(context: SystemContext, closing: AsyncExitStack) -> ApiContex
     context.nodes.member_turn = partial(await_restart_turn, replicas)
     survey = ConditionSurvey(context, health, damage, secrets)
     notifier = Notifier(context, secrets)
+    changes = ChangeRecorder(home, controller)
     return ApiContext(
         **asdict(context),
         access=GrantPropagation(context, GrantRegistry(home)),
@@ -75,7 +77,8 @@ def with_observers(context: SystemContext, closing: AsyncExitStack) -> ApiContex
         disk=disk,
         distribution=distribution,
         replicas=replicas,
-        changes=ChangeRecorder(Path(context.home), controller),
+        changes=changes,
+        writer=DeviceWriter(context, changes, secrets),
         readers=ReaderWatch(context),
         station_devices=StationDevices(context, secrets),
         spans=CollectionSpans(context),

@@ -62,6 +62,7 @@ class Channel:
         self.place = place
         self.trouble = ""  # the latest connection error or rejection
         self.listeners: list[Callable[[], None]] = []  # called on the channel's thread for each push
+        self.on_write: Callable[[dict[str, Any]], None] | None = None  # of a stage; called on the channel's thread
         self._reset()
         after_fork(self._reset)
 
@@ -217,7 +218,7 @@ class Channel:
 
     def _send_hello(self, connection: socket.socket) -> None:
         """Send `hello`, to which the platform replies once it has processed all earlier messages."""
-        hello = {"type": "hello", "after": self._last_push_seq, "columns": True}
+        hello = {"type": "hello", "after": self._last_push_seq, "columns": True, "writes": bool(self.on_write)}
         connection.sendall(frame(TEXT, json.dumps(hello).encode()))
 
     def _send_report(self, report: Report) -> None:
@@ -259,6 +260,8 @@ class Channel:
                     self._changed.notify_all()
             for listener in list(self.listeners):
                 listener()
+        elif kind == "write" and self.on_write is not None:
+            self.on_write(message["write"])
         elif kind == "error":
             error = from_dict(message.get("error", {}))
             self.trouble = error.message

@@ -22,6 +22,7 @@ from headworks.errors import Unavailable
 from headworks.foundation import files
 from headworks.foundation.latest_by_name import LatestByName
 from headworks.model.report_limits import WHOLE_MAX, WHOLE_MIN, value_fault
+from headworks.names import short
 from headworks.streams.log.journal_writer import JournalWriter
 from headworks.values.types import Changes, Reading, ReadingColumns, Scalar, SetResult, Value, matcher
 
@@ -117,6 +118,7 @@ class Embedded:
         self._seq = copy.seq
         self._watches: set[WatchQueue] = set()
         self.on_change: list[Callable[[Sequence[Value], Sequence[str]], None]] = []  # new values, and forgotten names
+        self.is_stage: Callable[[str], bool] = lambda writer: False  # only a stage may replace the value of a stage
         self.refused_s: dict[str, float] = {}  # by writer: when the limit last refused it a name (monotonic)
         self._counts = {"readings": 0, "refused": 0, "copies": 0, "copy_errors": 0}
         self._copies = JournalWriter[None](self._write_snapshot, late_s=SNAPSHOT_INTERVAL_S)
@@ -127,8 +129,12 @@ class Embedded:
         now, values, seq = time.time(), self._values.entries, self._seq
         refused: dict[str, str] = {}
         taken: list[Value] = []
+        is_stage = self.is_stage(by)
         for reading in readings:
             name, given = reading.name, reading.value
+            if not is_stage and name in values and (owner := self._values[name].by) != by and self.is_stage(owner):
+                refused[name] = f"the stage {short(owner)} owns this value; to change a device, use `hw values write`"
+                continue
             if (name not in values or not _is_plain(given)) and (reason := self._refusal(reading)):
                 refused[name[:200]] = reason
                 continue

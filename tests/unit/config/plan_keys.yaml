@@ -192,6 +192,12 @@
 - {section: Unit, at: stages.s, with: {from: t, to: u, plugin: a}, set: {plugin: b, options: {a: b}}}
 - {section: Unit, at: stages.feed, with: {fields: {c: c}}, set: {fields: {c: d}, units: {c: K}, device_interval: changes, format: form, raw: u}}
 - {section: Unit, at: stages.s, with: {from: "modbus://*", to: u, hosts: [a], tags: "csv:a.csv"}, set: {hosts: [a, b], tags: "csv:b.csv"}}
+- {section: Unit, at: stages.s, with: {from: "modbus://a", to: u, fields: {c: holding 0 int16}}, set: {writable: {c: {values: [1]}}}}
+- section: Writable
+  at: stages.s.writable.c
+  file: {stages: {s: {from: "modbus://a", to: u, fields: {c: holding 0 int16}}}}
+  with: {min: 1, max: 2}
+  set: {min: 0, max: 3, values: [9], confirm: false, per_day: 5}
 - section: StageState
   at: stages.s.state
   file: {stages: {s: {from: t, to: u, sql: select previous.c as c from records}}}

@@ -23,6 +23,7 @@ from headworks.config.building.stage_tables import (
     check_state_per_node,
     with_late_default,
 )
+from headworks.config.building.writable import build_writable
 from headworks.config.reading.suggestions import did_you_mean
 from headworks.config.reading.text_files import read_text
 from headworks.config.reading.variables import VariableError, expand
@@ -133,7 +134,9 @@ def _with_fields(declared: Declared, settings: Stage, stage: StageSpec) -> Stage
     fields = {name: declared.text(text, "fields", name) for name, text in settings.fields.items()}
     lists = build_lists(declared, settings, stage.source, address, fields)
     is_complete = lists.is_valid and "fields" not in declared.wrong
-    problems = (check or check_fields)(address, {**fields, **lists.fields}) if is_complete else ()
+    definitions = {**fields, **lists.fields}
+    problems = list((check or check_fields)(address, definitions)) if is_complete else []
+    is_valid = is_complete and all(problem.is_warning for problem in problems)
     for name, message, hint, is_warning in problems:
         report = declared.warn if is_warning else declared.refuse
         if name not in lists.fields:
@@ -147,6 +150,7 @@ def _with_fields(declared: Declared, settings: Stage, stage: StageSpec) -> Stage
         dated_rows=lists.dated_rows,
         units=build_units(declared, settings, address),
         device_interval_s=build_device_interval(declared, settings, address),
+        writable=build_writable(declared, settings, address, definitions if is_valid else None),
     )
 
 

@@ -26,6 +26,7 @@ from headworks.config.differences.values import (
     scalar_value,
     values_of,
 )
+from headworks.config.differences.write_risks import with_write_risks
 from headworks.foundation.redact import MARK, Redactor
 from headworks.model.changes import SettingChange
 from headworks.model.cluster.replication import Definition
@@ -76,6 +77,8 @@ def changed_settings(old: PlatformSpec | None, new: PlatformSpec, redactor: Reda
     changes += _resources("topics", _topics(old), _topics(new), redactor)
     changes += _resources("volumes", _volumes(old), _volumes(new), redactor)
     changes = with_history_risks(with_limit_risks(changes, new.units), old, new)
+    former = {name: old.units[former_name] for name, former_name in renamed.items()}
+    changes = with_write_risks(changes, {**old.units, **former}, new.units)
     return with_report_effects(changes, old, new)
 
 

@@ -47,7 +47,7 @@ from headworks.config.schema.proxy import AcmeSettings, HttpProxy
 from headworks.config.schema.reports import ReportMeasure, ReportSettings, WeeklyHours
 from headworks.config.schema.section import NESTED, Section
 from headworks.config.schema.sql_endpoint import SqlEndpoint
-from headworks.config.schema.stages import Stage, StageState
+from headworks.config.schema.stages import Stage, StageState, Writable
 from headworks.config.schema.streams import Sasl, Streams, Tls
 from headworks.config.schema.topics import RecordSchema, Retention, Topic
 from headworks.config.schema.triggers import Blackout, Calendar, Clock, Hours, Trigger
@@ -379,7 +379,7 @@ def page() -> str:
         ("`watch`", Watch, None), ("`publish`", Publish, None),
         ("`proxy`", HttpProxy, None), ("`proxy.acme`", AcmeSettings, None),
         ("Task keys", Task, Unit), ("`finish_by`", FinishBy, None),
-        ("Stage keys", Stage, Service), ("`state`", StageState, None),
+        ("Stage keys", Stage, Service), ("`state`", StageState, None), ("`writable.*`", Writable, None),
     )  # fmt: skip
     for title, section, without in sections:
         known = fields_of(without) if without else {}

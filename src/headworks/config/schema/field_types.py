@@ -56,6 +56,19 @@ def _coerce_float(value: Any, info: ValidationInfo) -> Any:
     return float(value) if type(value) is int and abs(value) < 2**53 else value
 
 
+def _exact_number(value: Any, info: ValidationInfo) -> Any:
+    """A union would report an error for each of its types."""
+    if type(value := _unwrap_typed(value, info)) not in (int, float):
+        raise ValueError("expected a number")
+    return value
+
+
+def _scalar(value: Any, info: ValidationInfo) -> Any:
+    if not isinstance(value := _unwrap_typed(value, info), int | float | str):
+        raise ValueError("expected a number, a boolean or a string")
+    return value
+
+
 def _validator_for(parse: Callable[[str], Any]) -> BeforeValidator:
     """Wrap a parser from `reading/value_parsers.py` as a validator."""
 
@@ -137,6 +150,8 @@ Constant = Annotated[str, BeforeValidator(constant), _schema(type=["string", "nu
 Name = Annotated[str, BeforeValidator(_name), _schema(type="string", pattern=f"^{NAME.pattern}$")]
 Integer = Annotated[int, BeforeValidator(_unwrap_typed), _schema(anyOf=[{"type": "integer"}, _VARIABLE])]
 Number = Annotated[float, BeforeValidator(_coerce_float), _schema(anyOf=[{"type": "number"}, _VARIABLE])]
+ExactNumber = Annotated[int | float, BeforeValidator(_exact_number), _schema(anyOf=[{"type": "number"}, _VARIABLE])]
+Scalar = Annotated[bool | int | float | str, BeforeValidator(_scalar), _schema(type=["string", "number", "boolean"])]
 Boolean = Annotated[bool, BeforeValidator(_unwrap_typed), _schema(anyOf=[{"type": "boolean"}, _VARIABLE])]
 Duration = Annotated[
     float, _validator_for(duration), _schema(type=["string", "integer"], description="such as 100ms, 5m or 7d")

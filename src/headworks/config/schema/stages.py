@@ -8,11 +8,23 @@ from typing import Annotated
 
 from pydantic import Field
 
-from headworks.config.schema.field_types import Boolean, Command, Constant, Duration, Size, Text, one_of
+from headworks.config.schema.field_types import (
+    Boolean,
+    Command,
+    Constant,
+    Duration,
+    ExactNumber,
+    Integer,
+    Scalar,
+    Size,
+    Text,
+    one_of,
+)
 from headworks.config.schema.section import Section, one_or_many
 from headworks.config.schema.units import Service
 from headworks.connector_api.declaration import Connector
 from headworks.connector_api.registry import SOURCES, TARGETS
+from headworks.model.signals.writes import PER_DAY, PER_DAY_MAX
 from headworks.model.stage.specs import UPSTREAM_TIMEOUT_S, LateRecords, PayloadFormat, Start, StateSpec
 
 
@@ -37,6 +49,27 @@ class StageState(Section):
         description="`skip` counts a record that is older than the newest of its key as late, and does not run the "
         "query on it. `process` takes records in the order of arrival, which is the default for a query without "
         "`previous` or `last_output`.",
+    )
+
+
+class Writable(Section):
+    """The values that may be written to one field: a range, a list, or both."""
+
+    min: ExactNumber | None = Field(
+        default=None, description="The lowest number, in the unit of the readings. Requires `max`."
+    )
+    max: ExactNumber | None = Field(default=None, description="The highest number. Requires `min`.")
+    values: list[Scalar] = Field(
+        default=[], description="Single values, such as `[true, false]`, `[0, 2]`, or `[release]` for BACnet."
+    )
+    confirm: Boolean = Field(
+        default=True, description="Read the value back. Turn this off for a field that the controller resets itself."
+    )
+    per_day: Integer = Field(
+        default=PER_DAY,
+        ge=1,
+        le=PER_DAY_MAX,
+        description="The most writes to this field of each device in 24 hours, which limits the wear of its memory.",
     )
 
 
@@ -72,6 +105,11 @@ class Stage(Service):
     units: dict[str, Text] = Field(
         default={},
         description="The units of measurement that the console shows for a live source, by field, such as `watts: W`.",
+    )
+    writable: dict[str, Writable] = Field(
+        default={},
+        description="The fields that `hw values write` and the console may change, such as `setpoint: {min: 72, max: "
+        "78}`. Nothing else can be written. With `hosts`, it applies to each device.",
     )
     device_interval: Constant | None = Field(
         default=None,

@@ -1,4 +1,4 @@
-"""The tables of the schema `platform`: the signals, their current values, and the episodes of alerts.
+"""The tables of the schema `platform`: the signals, their current values, the episodes of alerts, and writes.
 
 Their columns are fixed, and the platform has redacted their secrets.
 """
@@ -21,7 +21,7 @@ from headworks.signals.catalog import type_of
 lazy from headworks.historian.search.jobs import SignalSearch
 
 SCHEMA = "platform"
-DEVICES_MAX = 200_000
+DEVICES_MAX, WRITES_MAX = 200_000, 100_000
 TIME_S_MAX = 1e11  # another node may report any time
 _TEXT, _NUMBER, _FLAG = pa.string(), pa.float64(), pa.bool_()
 _SIGNAL = {"topic": _TEXT, "key": _TEXT, "field": _TEXT, "node": _TEXT}
@@ -84,7 +84,7 @@ def _live_readings(client: Client, warn: _Warn) -> Iterator[tuple[_Row, _Row, _R
 
 def _alarms(client: Client, period: range, warn: _Warn) -> Iterator[_Row]:
     """The episodes that were open in the period, oldest first."""
-    since_s, until_s = (min(max(0.0, time_ms / 1000), TIME_S_MAX) for time_ms in (period.start, period.stop))
+    since_s, until_s = _seconds(period)
     response = client.call("GET", "/v1/alerts/history", since=since_s, until=until_s, limit=EPISODES_MAX, redacted=1)
     _warn_of_nodes(response, warn)
     if response["more"]:
@@ -110,6 +110,29 @@ def _alarms(client: Client, period: range, warn: _Warn) -> Iterator[_Row]:
             "alert": episode["about"],
             "episode": episode.get("id") or None,
         }
+
+
+def _writes(client: Client, period: range, warn: _Warn) -> Iterator[_Row]:
+    """The writes to devices in the period, oldest first."""
+    since_s, until_s = _seconds(period)
+    response = client.call("GET", "/v1/writes", since=since_s, until=until_s, limit=WRITES_MAX, node=EVERY)
+    _warn_of_nodes(response, warn)
+    if len(response["writes"]) == WRITES_MAX:
+        warn("the oldest writes of this period are missing, because there are too many")
+    for write in response["writes"]:
+        yield {name: write[name] or None for name in ("field", "node", "unit", "outcome", "reason", "note")} | {
+            "time": _time_ms(write["at"]),
+            "key": write["device"],
+            "value": _number(write["value"]),
+            "text": write["value"] if isinstance(write["value"], str) else None,
+            "value_before": _number(write["before"]),
+            "value_after": _number(write["after"]),
+            "author": write["by"],
+        }
+
+
+def _seconds(period: range) -> list[float]:
+    return [min(max(0.0, time_ms / 1000), TIME_S_MAX) for time_ms in (period.start, period.stop)]
 
 
 def _warn_of_nodes(response: Mapping[str, Any], warn: _Warn) -> None:
@@ -153,11 +176,17 @@ TABLES = {
         | {"acknowledged_by": _TEXT, "acknowledged": TIME, "alert": _TEXT, "episode": _TEXT},
         _alarms,
     ),
+    "writes": _Table(
+        {"time": TIME, "key": _TEXT, "field": _TEXT, "node": _TEXT, "value": _NUMBER, "text": _TEXT, "unit": _TEXT}
+        | {"value_before": _NUMBER, "value_after": _NUMBER, "outcome": _TEXT, "reason": _TEXT}
+        | {"author": _TEXT, "note": _TEXT},
+        _writes,
+    ),
 }
 
 
 def read_table(client: Client, name: str, period: range) -> tuple[pa.Table, list[str]]:
-    """A table and its warnings. `period` applies only to `alarms`."""
+    """A table and its warnings. `period` applies only to `alarms` and `writes`."""
     if name not in TABLES:
         raise NotFound(f"cannot find the table {SCHEMA}.{name}", hint=f"its tables are {', '.join(TABLES)}")
     table, warnings = TABLES[name], list[str]()

@@ -20,6 +20,7 @@ import msgspec
 from headworks.foundation.addresses import strip_credentials
 from headworks.model.alarms.rules import Alarms, RuleSpec
 from headworks.model.restarts import IN_PLACE
+from headworks.model.signals.writes import WritableField
 from headworks.model.stage.record_counts import RecordCounts
 
 Start = Literal["oldest", "newest"]
@@ -112,6 +113,8 @@ class StageSpec(msgspec.Struct, frozen=True):
     node_lists: NodeLists | None = None
     # for reports: the past and current labels of the devices whose rows have dates; see `connector_api/lists/dates.py`
     dated_rows: Annotated[str, IN_PLACE] = ""
+    # by field; the system process enforces it
+    writable: Annotated[dict[str, WritableField], IN_PLACE] = {}
 
     @property
     def addresses(self) -> tuple[str, ...]:

@@ -19,6 +19,7 @@ from headworks.system.proxy.renewal import CertificateRenewal
 from headworks.system.replicas.catalog import ReplicaCatalog
 from headworks.system.secrets.distribution import SecretDistribution
 from headworks.system.signals.notebook import Notebook
+from headworks.system.signals.writer import DeviceWriter
 from headworks.system.unit_data.collection_spans import CollectionSpans
 from headworks.system.unit_data.station_devices import StationDevices
 from headworks.system.views.snapshot import Snapshot
@@ -44,6 +45,7 @@ class ApiContext(SystemContext, frozen=True):
     spans: CollectionSpans
     notebook: Notebook
     live_signals: LiveSignals
+    writer: DeviceWriter
 
     async def snapshot(self, *, usage: bool = False, of: Sequence[str] = ()) -> Snapshot:
         """Return the last committed state with the data that responses need. `of` limits `usage` to those units."""

@@ -142,6 +142,8 @@ class ChangeRecorder:
 
 def _routine_kind(record: ChangeRecord) -> tuple[str, str] | None:
     """The counter of a change that a script may repeat without end."""
+    if record.write is not None and record.outcome != "refused":  # each field has its own limit
+        return None
     if record.by.startswith(UNIT):
         return record.by, "changes by this unit"
     if record.action == "login":

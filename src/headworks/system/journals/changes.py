@@ -6,7 +6,7 @@ not derived from the loop's state, so they are appended directly. Written by `ch
 
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import msgspec
@@ -56,9 +56,9 @@ class ChangeJournal:
         with JournalReader(self._directory) as reader:
             return reader.next_offset()
 
-    def latest(self, limit: int, matches: Filter, since: float = 0.0) -> NewestEntries:
+    def latest(self, limit: int, matches: Filter, since: float = 0.0, names: Sequence[bytes] = ()) -> NewestEntries:
         """The newest matching changes, oldest first. See `newest_entries`."""
-        return newest_entries(self._directory, limit, matches, (), since, look_back_max=KEEP.bytes_max)
+        return newest_entries(self._directory, limit, matches, names, since, look_back_max=KEEP.bytes_max)
 
     def after(self, seq: int, limit: int, matches: Filter) -> list[HistoryEntry]:
         """The first matching changes with a higher number."""

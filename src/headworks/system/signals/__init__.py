@@ -1,1 +1,1 @@
-"""The views and notes that operators save on trends."""
+"""The views and notes that operators save on trends, and their writes to devices."""

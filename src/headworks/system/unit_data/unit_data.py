@@ -41,6 +41,7 @@ from headworks.system.stage.incidents import StageIncidents
 from headworks.system.unit_data.pushes import Pushes
 from headworks.system.unit_data.shared_data import Writer
 from headworks.system.unit_data.shared_data_files import SharedTables
+from headworks.system.unit_data.stage_writes import StageWrites
 from headworks.system.unit_data.unit_reports import Reporter
 from headworks.values import Watch
 from headworks.values.embedded import Embedded, open_values
@@ -103,6 +104,7 @@ class UnitData:
         self.reporter = Reporter(home)
         self.incidents = StageIncidents(home, controller.conditions)
         self.pushes = Pushes(store)
+        self.writes = StageWrites()
         self.tables = SharedTables(home / Layout.SHARED_DATA)
         self.values: Embedded
         self.devices = DeviceTable(home / Layout.STORE_FOLDER, self._stage_problem)
@@ -125,6 +127,7 @@ class UnitData:
     async def start(self, state: State, meter: Meter) -> None:
         """Load the stored data and subscribe to the loop's commits."""
         self.values = await open_values(self._directory)
+        self.values.is_stage = self._is_stage
         await self.devices.load()
         await self.incidents.load()
         await self.pushes.load()
@@ -145,6 +148,10 @@ class UnitData:
         self.pushes.push_reloads(
             state, [request for request in requests if request is not None and request.status == "open"]
         )
+
+    def _is_stage(self, writer: str) -> bool:
+        unit = self.controller.state.unit(writer)
+        return unit is not None and unit.stage is not None
 
     def _stage_problem(self, stage: str) -> str | None:
         """See `DeviceTable`."""

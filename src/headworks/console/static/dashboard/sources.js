@@ -8,7 +8,7 @@ import { loadCompared, pathOf, SERIES_MAX } from "../trends/loading.js";
  * @typedef {import("./panel.js").View} View
  * @typedef {import("./panel.js").Source} Source
  * @typedef {number | boolean | string | null} Scalar
- * @typedef {{ key: string, node?: string, value: Scalar, at: number, state: string, reason?: string, doubt?: string, unit?: string, quality?: string }} Reading
+ * @typedef {{ key: string, node?: string, value: Scalar, at: number, state: string, reason?: string, doubt?: string, unit?: string, quality?: string, device?: import("../write_field.js").Device }} Reading
  * @typedef {import("../trends/loading.js").History} History
  */
 
@@ -28,9 +28,9 @@ export async function loadReadings(view, source, limit) {
   const { devices, total } = await view.get(`v1/devices?${query}&order=natural&limit=${limit}`);
   /** @type {Reading[]} */
   const readings = [];
-  for (const { key, node, reason, doubt, readings: fields } of devices) {
+  for (const { key, node, reason, doubt, stage, writable, readings: fields } of devices) {
     const reading = fields.find((/** @type {{ field: string }} */ { field }) => field === source.field);
-    if (reading) readings.push({ ...reading, key, node, reason, doubt });
+    if (reading) readings.push({ ...reading, key, node, reason, doubt, device: { key, node, stage, writable } });
   }
   return { readings, hasMore: total > limit };
 }

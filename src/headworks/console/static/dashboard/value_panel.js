@@ -7,6 +7,7 @@ import { badge, h, measured, nothing, qualityBadge, since, span, time } from "..
 import { isSameField, loadRules, thresholdsFor } from "../thresholds.js";
 import { trendsLink } from "../trends/state.js";
 import { valueTexts } from "../value_text.js";
+import { changeButton } from "../write_field.js";
 import { Panel } from "./panel.js";
 import { historyNotes, historyQueue, loadOrigins, loadReadings, ruleNotes } from "./sources.js";
 
@@ -20,7 +21,7 @@ const loadHistory = historyQueue();
 /**
  * @typedef {import("./sources.js").Reading} Reading
  * @typedef {{ severity: string, reading: { field?: string } }} Alarm
- * @typedef {Reading & { text: string, alarms: Alarm[] }} Tile
+ * @typedef {Reading & { text: string, deviceUnit?: string, alarms: Alarm[] }} Tile
  * @typedef {{ tiles: Tile[], notes: string[] }} Tiles
  */
 
@@ -58,6 +59,7 @@ export class ValuePanel extends Panel {
     const texts = valueTexts(values, this.spec);
     const tiles = readings.map((reading, index) => ({
       ...reading,
+      deviceUnit: reading.unit,
       unit: this.spec.unit || reading.unit || "",
       text: texts[index],
       alarms: alarms[index],
@@ -113,7 +115,9 @@ export class ValuePanel extends Panel {
   /** @returns {import("./layout.js").Shape} */
   shape() {
     const textWidth = Math.max(6.2, 0.55 * this.nameChars, this.valueEm);
-    return { items: this.keys.length, width: Math.min(20, textWidth + 1.6), height: 5.2, stretches: false };
+    const hasButtons = this.data?.tiles.some(({ device }) => Object.hasOwn(device?.writable ?? {}, this.spec.field));
+    const height = hasButtons ? 7 : 5.2;
+    return { items: this.keys.length, width: Math.min(20, textWidth + 1.6), height, stretches: false };
   }
 
   /** @param {import("./panel.js").Slot} slot */
@@ -137,11 +141,12 @@ export class ValuePanel extends Panel {
       title: `${key}: ${tile.value ?? "no value"}`,
     };
     const isOff = tile.value === false;
+    const change = tile.device && changeButton(tile.device, { ...tile, field, unit: tile.deviceUnit });
     return h(
       "li",
       { class: ["tile", alarms[0]?.severity, !isCurrent && "stale", isOff && "is-off"].filter(Boolean).join(" ") },
       h("a", link, h("span", {}, key || field), h("b", {}, measured(text, unit))),
-      h("p", { class: "meta" }, this.status(tile), alarms.map(alarmBadge), showsAge && time(at, since(at))),
+      h("p", { class: "meta" }, this.status(tile), alarms.map(alarmBadge), showsAge && time(at, since(at)), change),
     );
   }
 

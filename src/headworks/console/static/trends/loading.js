@@ -4,7 +4,7 @@ import { Fault, loadChart, now } from "../connection.js";
 import { allRules, isSameField, loadRules, ruleName } from "../thresholds.js";
 import { platformAheadOf } from "../zone.js";
 import { earlierRange, shifted } from "./calendar.js";
-import { NO_MARKS } from "./marks.js";
+import { NO_MARKS, writeMark } from "./marks.js";
 import { moved } from "./traces.js";
 
 export const SERIES_MAX = 64; // as on the server
@@ -145,8 +145,9 @@ async function readMarks(view, signals, [since, until]) {
     devices: JSON.stringify(devicesOf(signals).slice(0, SERIES_MAX)),
   });
   try {
-    const { episodes, notes, truncated } = await view.get(`v1/annotations?${query}`);
-    return { episodes, notes, warning: truncated ? "Only the newest alarms and notes are shown." : "" };
+    const { episodes, notes, writes = [], truncated } = await view.get(`v1/annotations?${query}`);
+    const marks = [...notes, ...writes.map(writeMark)];
+    return { episodes, notes: marks, warning: truncated ? "Only the newest alarms and notes are shown." : "" };
   } catch (fault) {
     if (!(fault instanceof Fault)) throw fault;
     return { ...NO_MARKS, warning: `Alarms and notes are missing: ${fault.message}` };

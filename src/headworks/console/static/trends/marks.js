@@ -13,7 +13,7 @@ const FLAG_SHARE = 0.4; // of the width, which suffices for a note
  * @typedef {import("./traces.js").Lane} Lane
  * @typedef {{ topic: string, key: string, node?: string }} Device
  * @typedef {{ key: string, since: number, until: number }} FormerKey of renamed readings
- * @typedef {{ id: string, since: number, until: number | null, devices: Device[], text: string, by: string, edited_by?: string }} Note
+ * @typedef {{ id: string, since: number, until: number | null, devices: Device[], text: string, by: string, edited_by?: string, isWrite?: boolean }} Note
  * @typedef {{ episodes: Episode[], notes: Note[], warning?: string }} Marks
  */
 
@@ -22,6 +22,17 @@ export const NO_MARKS = { episodes: [], notes: [] };
 
 /** @param {Note} note */
 export const authorOf = ({ by, edited_by }) => (edited_by && edited_by !== by ? `${by}, edited by ${edited_by}` : by);
+
+/**
+ * A write to a device is shown like a note that nobody can edit.
+ * @param {Record<string, any>} write
+ * @returns {Note}
+ */
+export function writeMark({ id, at, by, device, node, field, before, value, unit, outcome, note }) {
+  const change = `${field}: ${before === null ? "" : `${before} → `}${value} ${unit}`.trim();
+  const text = [change, outcome !== "confirmed" && `outcome ${outcome}`, note].filter(Boolean).join(", ");
+  return { id, since: at, until: null, devices: [{ topic: "", key: device, node }], text, by, isWrite: true };
+}
 
 /**
  * The place of a time span in a range, or null if it is outside.

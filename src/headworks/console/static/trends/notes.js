@@ -96,12 +96,13 @@ function noteRow(note, handlers) {
   const facts = [authorOf(note), until && durationText(until - since), names].map(
     (fact) => fact && h("span", {}, fact),
   );
-  const tools = hasRole("responder") && [tool("Edit", editNote), tool("Delete", deleteNote)];
+  const badge = h("span", { class: "state info" }, note.isWrite ? "write" : "note");
+  const tools = !note.isWrite && hasRole("responder") && [tool("Edit", editNote), tool("Delete", deleteNote)];
   return h(
     "li",
     { "data-key": `note ${id}` },
     timeButton(since, until, handlers),
-    h("div", {}, h("p", {}, text), h("p", { class: "meta" }, h("span", { class: "state info" }, "note"), facts, tools)),
+    h("div", {}, h("p", {}, text), h("p", { class: "meta" }, badge, facts, tools)),
   );
 }
 

@@ -16,6 +16,7 @@ and receives:
 
     {"type": "hello", "run": "main/web#3"}
     {"type": "push", "push": {"seq": 7, "kind": "drain", "at": 1789.5, "data": {…}, "by": "root"}}
+    {"type": "write", "write": {…}}                             for a device, if the `hello` of a stage had `writes`
     {"type": "kept", "id": "…"}                                 the report is on disk
     {"type": "values", "values": [{…}], "lost": 0}              as in GET /v1/values
     {"type": "shared", "name": "recipes", "last_update": …, "last_update_by": "…", "headers_version": 1}
@@ -59,6 +60,7 @@ class HelloMessage(msgspec.Struct, frozen=True, tag="hello"):
 
     after: int = 0
     columns: bool = False
+    writes: bool = False
 
 
 class ReadyMessage(msgspec.Struct, frozen=True, tag="ready"):
@@ -154,6 +156,7 @@ class UnitConnection(WebSocketConnection):
             await super().run()
         finally:
             self._unit_data.tables.on_change.remove(self._on_shared)
+            self._unit_data.writes.disconnect(self._caller.run, self.send)
             if self._watch is not None:
                 self._watch.close()
 
@@ -190,7 +193,9 @@ class UnitConnection(WebSocketConnection):
                 self._unit_data.record_targets(self._caller, targets)
             case RulesMessage(rules):
                 self._unit_data.record_rule_progress(rules)
-            case HelloMessage(after, columns):
+            case HelloMessage(after, columns, writes):
+                if writes:
+                    self._unit_data.writes.connect(self._caller.run, self.send)
                 is_new, self._after = self._after < 0, max(0, after)
                 await self.send({"type": "hello", "run": self._caller.run} | ({"columns": True} if columns else {}))
                 if is_new:

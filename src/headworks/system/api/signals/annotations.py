@@ -1,4 +1,4 @@
-"""The notes and alarm episodes that a trend shows. Read next: `signals/annotations.py`."""
+"""The notes, writes and alarm episodes that a trend shows. Read next: `signals/annotations.py`."""
 
 import asyncio
 import heapq
@@ -12,6 +12,7 @@ from headworks.foundation.redact import Redactor
 from headworks.model.alarms.episodes import Episode
 from headworks.model.signals.catalog import DeviceRef, parse_refs
 from headworks.model.signals.notebook import TrendNote
+from headworks.model.signals.writes import DeviceWrite
 from headworks.signals.annotations import ShownDevices
 from headworks.signals.labels import topic_labels
 from headworks.system.alarms.redaction import visible_episode
@@ -21,20 +22,22 @@ from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.redacted import redactor_for
 from headworks.system.api.request_body import number
+from headworks.system.api.signals.writes import writes_of_devices
 
 
 class Annotations(msgspec.Struct, frozen=True):
-    """Response of GET /v1/annotations, newest first. If `truncated`, there are more notes or episodes than `limit`."""
+    """Response of GET /v1/annotations, newest first. If `truncated`, one of the lists has reached `limit`."""
 
     notes: list[TrendNote]
     episodes: list[AlertEpisode]
     truncated: bool
+    writes: list[DeviceWrite] = []
     schema: str = "hw.annotations/1"
 
 
 @endpoint("GET", "/v1/annotations", role="viewer", query=("devices", "redacted"), numbers=("since", "until", "limit"))
 async def list_annotations(context: ApiContext, http: Http) -> Annotations:
-    """List the notes and alarm episodes of some devices.
+    """List the notes, writes and alarm episodes of some devices.
 
     `devices` is a JSON list of objects with `topic`, `key` and optionally `node`. Without it, all notes are listed.
     """
@@ -44,8 +47,11 @@ async def list_annotations(context: ApiContext, http: Http) -> Annotations:
     entries = (await context.notebook.file.entries()).values()
     notes = (entry.note for entry in entries if entry.note and entry.note.overlaps(since, until))
     episodes = iter(list[Episode]())
+    writes = list[DeviceWrite]()
     if "devices" in http.query_params:
-        shown = _shown_devices(context, parse_refs(http.query_params["devices"], DeviceRef, "devices"))
+        devices = parse_refs(http.query_params["devices"], DeviceRef, "devices")
+        shown = _shown_devices(context, devices)
+        writes = await writes_of_devices(context, since, until, {device.key for device in devices}, limit + 1)
         known = list((await context.alerts.current_episodes()).episodes.values())
         context.alerts.episode_replication.refresh_soon()
         notes = (note for note in notes if shown.has_note(note))
@@ -56,8 +62,9 @@ async def list_annotations(context: ApiContext, http: Http) -> Annotations:
     def select() -> Annotations:
         newest_notes = heapq.nlargest(limit + 1, notes, lambda note: note.since)
         newest = heapq.nlargest(limit + 1, episodes, lambda episode: episode.since_at)
-        is_truncated = max(len(newest_notes), len(newest)) > limit
-        return Annotations(newest_notes[:limit], list(map(episode_shape, newest[:limit])), is_truncated)
+        is_truncated = max(len(newest_notes), len(newest), len(writes)) > limit
+        shown_writes = [write for write in writes[::-1][:limit] if shown.has_write(write)]
+        return Annotations(newest_notes[:limit], list(map(episode_shape, newest[:limit])), is_truncated, shown_writes)
 
     return await asyncio.to_thread(select)
 
