@@ -9,6 +9,7 @@ import tty
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 from pymodbus import FramerType
 from pymodbus.server import ModbusSerialServer, ModbusTcpServer
@@ -29,9 +30,11 @@ SUNSPEC = [
 
 
 @contextmanager
-def modbus_server(port: int | Path, framing: str = "socket") -> Iterator[subprocess.Popen[bytes]]:
-    """A path becomes a link to the serial port. Input register 10 holds the unit id."""
-    command = [sys.executable, "-m", "support.modbus", str(port), framing]
+def modbus_server(
+    port: int | Path, framing: str = "socket", write_log: Path | str = os.devnull
+) -> Iterator[subprocess.Popen[bytes]]:
+    """A path becomes a link to the serial port. Input register 10 holds the unit id. The log has a line per write."""
+    command = [sys.executable, "-m", "support.modbus", str(port), framing, str(write_log)]
     with started(command, cwd=Path(__file__).parents[1]) as process:
         if isinstance(port, int):
             wait_for(lambda: socket.create_connection(("127.0.0.1", port))).close()
@@ -51,10 +54,18 @@ def _device(unit: int) -> SimDevice:
     return SimDevice(unit, (coils, discrete, holding, [SimData(10, values=unit, datatype=DataType.REGISTERS)]))
 
 
-async def _serve(port: str, framing: str) -> None:
+async def _serve(port: str, framing: str, write_log: str) -> None:
+    def log_write(is_sending: bool, pdu: Any) -> Any:
+        if not is_sending and pdu.function_code > 4:
+            with open(write_log, "a") as log:
+                print(pdu.function_code, file=log)
+        return pdu
+
     devices, framer = [_device(1), _device(2)], FramerType(framing)
     if port.isdigit():
-        await ModbusTcpServer(devices, framer=framer, address=("127.0.0.1", int(port))).serve_forever()
+        await ModbusTcpServer(
+            devices, framer=framer, address=("127.0.0.1", int(port)), trace_pdu=log_write
+        ).serve_forever()
     (left, server_end), (right, client_end) = os.openpty(), os.openpty()
     tty.setraw(client_end)
     asyncio.get_running_loop().add_reader(left, lambda: os.write(right, os.read(left, 4096)))

@@ -24,6 +24,8 @@ const DEFAULTS = {
   announce: null, // the address to which I-Am is broadcast; otherwise it goes to the sender
   lose: 0, // so many first requests
   busy: 0, // so many first ReadPropertyMultiple requests are aborted
+  write: "yes", // or how WriteProperty ends: "deny", or after it has taken effect, "ignore" or "abort"
+  commands: {}, // the initial priority array of analog-output:1, by priority
 };
 const [IN_ALARM, FAULT, OVERRIDDEN, OUT_OF_SERVICE] = [1, 2, 4, 8];
 const OPEN_LOOP = 4;
@@ -148,7 +150,21 @@ class Transport extends EventEmitter {
   }
 }
 
+// Outputs have a priority array. Other objects take each value, whatever its priority.
+function applyWrite(object, type, value, priority) {
+  if (![Type.ANALOG_OUTPUT, Type.BINARY_OUTPUT, Type.MULTI_STATE_OUTPUT].includes(type)) {
+    if (value.type !== Tag.NULL) object[Property.PRESENT_VALUE] = [value];
+    return;
+  }
+  object[Property.RELINQUISH_DEFAULT] ??= object[Property.PRESENT_VALUE];
+  object[Property.PRIORITY_ARRAY] ??= Array(16).fill({ type: Tag.NULL, value: null });
+  object[Property.PRIORITY_ARRAY][priority - 1] = value;
+  const active = object[Property.PRIORITY_ARRAY].find((slot) => slot.type !== Tag.NULL);
+  object[Property.PRESENT_VALUE] = active ? [active] : object[Property.RELINQUISH_DEFAULT];
+}
+
 const requestsByPort = new Map();
+const writesByPort = new Map();
 
 async function start(settings) {
   const socket = createSocket({ type: "udp4", reuseAddr: settings.port > 0 });
@@ -159,6 +175,10 @@ async function start(settings) {
   const client = new bacnet.default({ transport });
   const objects = objectsOf(settings);
   const requests = [];
+  const writes = [];
+  for (const [priority, value] of Object.entries(settings.commands)) {
+    applyWrite(objects.get(`${Type.ANALOG_OUTPUT}:1`), Type.ANALOG_OUTPUT, { type: Tag.REAL, value }, priority);
+  }
 
   function read({ type, instance }, { id, index }) {
     const object = objects.get(`${type}:${instance}`);
@@ -192,6 +212,17 @@ async function start(settings) {
       client.errorResponse(sender, service, invokeId, error.errorClass, error.errorCode);
     } else if (settings.multiple !== "ignore") client.readPropertyMultipleResponse(sender, invokeId, results);
   });
+  client.on("writeProperty", ({ header: { sender }, invokeId, service, payload: { objectId, value: write } }) => {
+    const name = `${objectId.type}:${objectId.instance}`;
+    const [value] = write.value;
+    writes.push([name, value.type, value.value, write.priority]);
+    if (settings.write === "deny" || write.property.id !== Property.PRESENT_VALUE) {
+      return client.errorResponse(sender, service, invokeId, ErrorClass.PROPERTY, ErrorCode.WRITE_ACCESS_DENIED);
+    }
+    applyWrite(objects.get(name), objectId.type, value, write.priority);
+    if (settings.write === "abort") transport.refuse(PduType.ABORT | 1, invokeId, AbortReason.OTHER, sender.address);
+    else if (settings.write !== "ignore") client.simpleAckResponse(sender, service, invokeId);
+  });
   client.on("whoIs", ({ header: { sender }, payload }) => {
     requests.push({ service: "who-is", sender: sender.address });
     if (settings.instance < payload.lowLimit || settings.instance > payload.highLimit) return;
@@ -199,12 +230,14 @@ async function start(settings) {
     client.iAmResponse(receiver, settings.instance, bacnet.Segmentation.NO_SEGMENTATION, 999);
   });
   requestsByPort.set(socket.address().port, requests);
+  writesByPort.set(socket.address().port, writes);
   return socket.address().port;
 }
 
 for await (const line of createInterface({ input: process.stdin })) {
   const command = JSON.parse(line);
   if (command.start) console.log(JSON.stringify(await start({ ...DEFAULTS, ...command.start })));
+  else if (command.writes) console.log(JSON.stringify(writesByPort.get(command.writes)));
   else console.log(JSON.stringify(requestsByPort.get(command.requests).splice(0)));
 }
 process.exit();

@@ -34,6 +34,10 @@ class NodeBacnet:
         """The device's requests since the last call."""
         return list(self._call({"requests": port}))
 
+    def writes(self, port: int) -> list[list[Any]]:
+        """All WriteProperty requests so far, each with its object, application tag, value and priority."""
+        return list(self._call({"writes": port}))
+
     def _call(self, command: Mapping[str, object]) -> Any:
         assert self._process.stdin and self._process.stdout
         print(json.dumps(command), file=self._process.stdin, flush=True)

@@ -2,7 +2,7 @@
 // Plant has four folders of 120 constants. Counter increases every `stepMs`.
 
 import { appendFileSync } from "node:fs";
-import { DataType, OPCUACertificateManager, OPCUAServer, StatusCodes } from "node-opcua";
+import { DataType, DataValue, OPCUACertificateManager, OPCUAServer, StatusCodes } from "node-opcua";
 
 const limits = JSON.parse(process.argv[2]);
 const certificates = (rootFolder) =>
@@ -57,6 +57,37 @@ setInterval(() => {
   count += 1;
   counter.setValueFromSource({ dataType: DataType.Double, value: count });
 }, limits.stepMs ?? 200);
+
+if (limits.writable) {
+  // Each write request is appended to writes.log. Silent never responds, and Gateway reports a timeout.
+  const settings = addFolder(addressSpace.rootFolder.objects, "Settings");
+  const add = (name, dataType, value, more = {}) =>
+    namespace.addVariable({ componentOf: settings, browseName: name, nodeId: `s=${name}`, dataType, value, ...more });
+  const initial = { Boolean: false, String: "", Int64: [0, 0], UInt64: [0, 0], DateTime: new Date(0) };
+  const integers = ["SByte", "Byte", "Int16", "UInt16", "Int32", "UInt32"];
+  for (const name of [...integers, "Float", "Double", ...Object.keys(initial)]) {
+    add(name, name, { dataType: name, arrayType: "Scalar", value: initial[name] ?? 0 });
+  }
+  const double = { dataType: "Double", value: 1 };
+  const withSetter = (set) => ({ timestamped_get: () => new DataValue({ value: double }), timestamped_set: set });
+  add("Duration", "Duration", double);
+  add("Mode", "ServerState", { dataType: "Int32", value: 0 });
+  add("Unset", "Int16");
+  add("Array", "Double", { dataType: "Double", arrayType: "Array", value: [1, 2] }, { valueRank: 1 });
+  add("ReadOnly", "Double", double, { accessLevel: "CurrentRead" });
+  const responses = { Silent: new Promise(() => {}), Gateway: StatusCodes.BadTimeout, Ignoring: StatusCodes.Good };
+  for (const [name, response] of Object.entries(responses)) {
+    const setter = async (_value) => response;
+    add(name, "Double", withSetter(setter), { minimumSamplingInterval: 1000 });
+  }
+  server.on("request", (request) => {
+    for (const { nodeId, value } of request.nodesToWrite ?? []) {
+      const hasTime = Boolean(value.sourceTimestamp || value.serverTimestamp);
+      const entry = [nodeId.value, DataType[value.value.dataType], value.value.value, hasTime];
+      appendFileSync("writes.log", `${JSON.stringify(entry)}\n`);
+    }
+  });
+}
 
 // node-opcua has no options for these limits, so they are applied to the requests.
 const revise = {

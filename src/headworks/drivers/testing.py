@@ -1,7 +1,7 @@
 """The contract of drivers. Subclass `DriverContract` in a pytest module; see docs/devices/drivers.md.
 
 The real poller reads a simulated device through a relay that injects faults. Whatever happens, a reading must be
-correct or bad, a poll must end, and the driver must recover.
+correct or bad, a poll must end, and the driver must recover. A write must arrive at most once, and never late.
 """
 
 import asyncio
@@ -14,16 +14,20 @@ from functools import partial
 from typing import Any, ClassVar, Literal
 
 from headworks.connector_api.polling.devices import parse_options, resolve_stage
-from headworks.connector_api.polling.driver import Driver
+from headworks.connector_api.polling.driver import Deadline, Driver, WriteRefused
+from headworks.connector_api.polling.exact_values import raw_value
 from headworks.drivers.faulty_relay import LOOPBACK, Fault, FaultyRelay, faulty_relay, unchanged
+from headworks.model.signals.writes import FieldValue, FieldWrite, WriteResult
 from headworks.model.stage.specs import Address, StageSpec
 from headworks.native import event_loop
 from headworks.stage.polling.lines import DeviceState, PolledLine
+from headworks.stage.signals.write_attempt import WriteAttempt
 
 __all__ = ["DriverContract"]
 
 HANG_TIMEOUTS = 30  # a poll or a recovery that takes this many timeouts has failed
-_UNKNOWN = "unknown_field"
+LOGGING_S = 0.05  # a counterpart may count a write just after its response
+_UNKNOWN, _WRITTEN = "unknown_field", "written_field"
 
 
 class _Bench:
@@ -71,6 +75,13 @@ class _Bench:
             assert time.monotonic() < deadline, f"cannot read the device: {self.state.outage or self.state.problems}"
             time.sleep(self._contract.timeout_s / 10)
 
+    def write(self, value: FieldValue, fault: Fault = unchanged, expect: FieldValue | None = None) -> WriteResult:
+        """Write `written_field`."""
+        self.relay.fault = fault
+        attempt = WriteAttempt(FieldWrite("device", _WRITTEN, value, time.monotonic() + self._limit_s, expect))
+        self.runner.run(asyncio.wait_for(attempt.run(self.line.write(self.state, attempt)), self._limit_s))
+        return attempt.wait()
+
     async def _poll(self) -> None:
         try:
             async with asyncio.timeout(self._limit_s):
@@ -90,9 +101,22 @@ class DriverContract:
     path: ClassVar[str] = ""
     transport: ClassVar[Literal["tcp", "udp"]] = "tcp"
     timeout_s: ClassVar[float] = 1.0
+    written_field: ClassVar[str]  # with `can_write`: a definition whose value is not among `expected`
+    written_values: ClassVar[tuple[FieldValue, FieldValue]]  # two different scaled values for it
+
+    def __init_subclass__(cls) -> None:
+        """Only a driver that can write gets the tests of writes."""
+        can_write = hasattr(cls, "driver") and cls.driver.can_write
+        for name, test in vars(DriverContract).items():
+            if name.startswith("test_a_write") and getattr(cls, name) in (test, None):
+                setattr(cls, name, test if can_write else None)
 
     def counterpart(self) -> AbstractContextManager[int]:
         """Run a device with constant values on 127.0.0.1, and yield its port."""
+        raise NotImplementedError
+
+    def write_count(self) -> int:
+        """With `can_write`: the number of write requests that the running counterpart has received."""
         raise NotImplementedError
 
     def test_values_are_read(self) -> None:
@@ -183,6 +207,51 @@ class DriverContract:
             text = definition[:start] + chance.choice(["", "-", " x ", "²", "9" * 30, ".", ":"]) + definition[end:]
             with suppress(ValueError):
                 driver.point(text.strip() or "?", options)
+
+    def test_a_write_is_sent_once_and_read_back(self) -> None:
+        first, second = self.written_values
+        with self._writing_bench() as bench:
+            count = self.write_count()
+            for value, expect in ((first, None), (second, first)):
+                result = bench.write(value, expect=expect)
+                assert result.outcome == "confirmed", result.reason
+                bench.recover()
+                assert bench.state.readings[_WRITTEN] == value, "the next poll does not show the written value"
+            assert self.write_count() == count + 2, "the driver does not send each write exactly once"
+
+    def test_a_write_is_not_repeated_after_a_lost_response(self) -> None:
+        def lose_acknowledgement(count: int, disconnects: bool, response: bytes) -> list[bytes]:
+            time.sleep(LOGGING_S)
+            if self.write_count() == count:
+                return [response]
+            bench.relay.fault = unchanged
+            if disconnects:
+                raise ConnectionError
+            return []
+
+        with self._writing_bench() as bench:
+            for value, disconnects in zip(self.written_values, (False, True), strict=True):
+                count = self.write_count()
+                result = bench.write(value, partial(lose_acknowledgement, count, disconnects))
+                bench.recover()
+                assert self.write_count() == count + 1, "the driver repeats a write"
+                assert result.outcome == "unknown", f"a write without a response is `{result.outcome}`"
+
+    def test_a_write_is_not_sent_after_its_deadline(self) -> None:
+        with self._writing_bench() as bench:
+            count = self.write_count()
+            field = bench.state.fields[_WRITTEN]
+            raw = raw_value(field, self.written_values[0])
+            with suppress(WriteRefused):
+                bench.runner.run(bench.line.session.write(bench.state.device, field.point, raw, Deadline(0.0)))
+                raise AssertionError("the driver ignores the deadline; use `deadline.check` or `deadline.guard`")
+            bench.recover()
+            assert self.write_count() == count, "the driver checks the deadline after sending"
+
+    @contextmanager
+    def _writing_bench(self) -> Iterator[_Bench]:
+        with self._bench({**self.fields, _WRITTEN: self.written_field}) as bench, bench.device():
+            yield bench
 
     @contextmanager
     def _bench(self, fields: Mapping[str, str] | None = None) -> Iterator[_Bench]:

@@ -180,6 +180,8 @@ class TestContract(DriverContract):
     expected: ClassVar = {"air": 21.3, "fan": True, "pulses": 4_000_000_000}
     unknown_field = "AI:99"
     transport = "udp"
+    written_field = "AO:1 priority=10"
+    written_values = (74.5, -0.1)
 
     @pytest.fixture(autouse=True)
     def _use(self, devices: NodeBacnet) -> None:
@@ -187,7 +189,11 @@ class TestContract(DriverContract):
 
     @contextmanager
     def counterpart(self) -> Iterator[int]:
-        yield self.devices.start()
+        self.port = self.devices.start()
+        yield self.port
+
+    def write_count(self) -> int:
+        return len(self.devices.writes(self.port))
 
 
 @pytest.mark.slow

@@ -51,6 +51,7 @@ MEMORY = {
     1: bytes.fromhex("000000004366199a"),
     2: COUNTING,
     3: b"\xfe\xfa" + b"x" * 254,
+    9: bytes(2),  # written by the contract
     4: bytes.fromhex("7fc00000 040181000000 0203"),
     **{100 + index: bytes.fromhex(data) for index, (_, data, _) in enumerate(TYPES)},
 }
@@ -58,8 +59,13 @@ MEMORY = {
 
 @pytest.fixture(scope="module")
 def port():
-    with snap7_server(port := free_port(), MEMORY):
-        yield port
+    return free_port()
+
+
+@pytest.fixture(scope="module", autouse=True)
+def server(port):
+    with snap7_server(port, MEMORY) as server:
+        yield server
 
 
 @pytest.fixture
@@ -94,10 +100,16 @@ class TestContract(DriverContract):
     fields: ClassVar = {"bar": "%DB1.DBD4 REAL", "celsius": "%MW10 INT * 0.1", "running": "%Q0.1"}
     expected: ClassVar = {"bar": 230.1, "celsius": -12.3, "running": True}
     unknown_field = "%DB1.DBW8 INT"
+    written_field = "DB9.DBW0 INT * 0.1"
+    written_values = (74.5, -0.1)
 
     @pytest.fixture(autouse=True)
-    def _share_server(self, port):
+    def _share_server(self, port, server):
         self.port = port
+        self.server = server
+
+    def write_count(self):
+        return len(self.server.writes())
 
     @contextmanager
     def counterpart(self):

@@ -22,10 +22,20 @@ class TestModbusTcp(DriverContract):
     fields: ClassVar = {"a": "holding 2 int16 * 0.01", "b": "holding 40079 uint16", "pump": "coil 3"}
     expected: ClassVar = {"a": -1.23, "b": 2301, "pump": True}
     unknown_field = "holding 9 uint16"
+    written_field = "holding 0 float32 CDAB"
+    written_values = (74.5, -0.1)
+
+    @pytest.fixture(autouse=True)
+    def _log(self, tmp_path):
+        self.log = tmp_path / "writes"
+        self.log.touch()
+
+    def write_count(self):
+        return len(self.log.read_text().splitlines())
 
     @contextmanager
     def counterpart(self):
-        with modbus_server(port := free_port(), self.options.get("framing", "socket")):
+        with modbus_server(port := free_port(), self.options.get("framing", "socket"), self.log):
             yield port
 
 
@@ -93,7 +103,15 @@ KEEPS_SESSION = """try:
                 results[field] = Bad("no response")
                 continue
             response = point.address.encode() + response[response.index(b"="):]"""
+GUARD = 'with deadline.guard(self.writer.get_extra_info("socket")):'
+SET = "response = await self.reader.readline()"
+REPEATS = """try:
+                response = await asyncio.wait_for(self.reader.readline(), device.timeout_s)
+            except TimeoutError:
+                return await self.write(device, point, value, deadline)"""
 MISTAKES = {
+    "a_write_is_not_sent_after_its_deadline": (GUARD, "if True:", "ignores the deadline"),
+    "a_write_is_not_repeated_after_a_lost_response": (SET, REPEATS, "repeats a write"),
     "a_truncated_response_is_never_a_value": ('readuntil(b"\\n")', "readline()", "instead of"),
     "an_unknown_point_fails_alone": ('Bad("unknown address")', "0", "has a value"),
     "a_silent_device_does_not_block_the_event_loop": (READ, BLOCKING, "blocks the event loop"),

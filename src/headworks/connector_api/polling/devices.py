@@ -18,6 +18,8 @@ from headworks.errors import Refused
 from headworks.foundation.durations import duration
 from headworks.model.stage.specs import Address, StageSpec
 
+CANNOT_WRITE = "this driver cannot write"
+
 
 class PolledDevice(NamedTuple):
     """A device, the fields to read from it, and the constant fields of its records."""

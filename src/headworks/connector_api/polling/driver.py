@@ -101,19 +101,21 @@ class Deadline:
 
     @contextmanager
     def guard(self, connection: socket.socket) -> Iterator[None]:
-        """Like `check`, around a request and its response on a TCP connection. Close the connection if they fail.
+        """Like `check`, around a request and its response on a TCP connection. Close it after any exception in them.
 
         TCP retransmits for minutes, even after its process has exited, so it would deliver the request when a broken
         network recovers. Here, closing discards the request. Linux also does so by itself at the deadline.
         """
-        self.check()
         reset_on_close(connection, is_enabled=True)
         limit_unacknowledged(connection, max(1, int(1000 * self.remaining_s)))
-        self.check()
-        yield
+        is_late = self.remaining_s <= 0
+        if not is_late:
+            yield
         with suppress(OSError):  # the device may have disconnected after its response
             reset_on_close(connection, is_enabled=False)
             limit_unacknowledged(connection, 0)
+        if is_late:
+            raise WriteRefused(TOO_LATE)
 
 
 class Session[AddressT](Protocol):

@@ -7,6 +7,7 @@ it so. All functions raise WriteRefused with the reason.
 import json
 import math
 import struct
+from decimal import Decimal
 from fractions import Fraction
 
 from headworks.connector_api.float32 import float32_text
@@ -28,14 +29,14 @@ def raw_value(field: PolledField, value: FieldValue) -> FieldValue | None:
         return None
     if point.type is bool:
         if value not in (False, True):
-            raise WriteRefused(f"the field takes true or false, not {value_text(value)}")
+            raise WriteRefused(f"the field takes true or false, not {quoted(value)}")
         return bool(value)
     if point.type is str:
         if not isinstance(value, str):
-            raise WriteRefused(f"the field takes a string, not {value_text(value)}")
+            raise WriteRefused(f"the field takes a string, not {quoted(value)}")
         return value
     if isinstance(value, (bool, str)) or (isinstance(value, float) and not math.isfinite(value)):
-        raise WriteRefused(f"the field takes a number, not {value_text(value)}")
+        raise WriteRefused(f"the field takes a number, not {quoted(value)}")
     return _raw_number(field, value)
 
 
@@ -60,7 +61,7 @@ def is_same(first: object, second: object) -> bool:
     """Whether two values are equal. A float stands for its shortest decimal form, and a boolean for 0 or 1."""
     if type(first) is type(second) or not {type(first), type(second)} <= {int, float}:
         return first == second
-    return Fraction(str(first)) == Fraction(str(second))
+    return Decimal(str(first)) == Decimal(str(second))
 
 
 def packed(number_format: str, raw: FieldValue) -> bytes:
@@ -82,6 +83,6 @@ def encoded(text: str, encoding: str) -> bytes:
         raise WriteRefused(f"the string has characters that {encoding} lacks") from None
 
 
-def value_text(value: object) -> str:
+def quoted(value: object) -> str:
     """A value in a message."""
     return "no value" if value is None else json.dumps(value, ensure_ascii=False)

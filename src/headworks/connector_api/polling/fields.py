@@ -13,6 +13,7 @@ TEXT_BYTES_MAX = 4096
 RESERVED = ("quality", "key", "time", "headers")
 NUMBER = r"\d{1,20}(?:\.\d{1,20})?(?:e-?\d{1,2})?"
 INT64_LIMIT = 1 << 63
+UNSCALED = Decimal(1), Decimal(0)  # a factor and an offset
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,62}")
 _DEFINITION = re.compile(rf"(?P<address>.*?)(?: \* ?(?P<scale>-?{NUMBER}))?(?: (?P<offset>[+-] ?{NUMBER}))?", re.ASCII)
 Reading = float | str | None

@@ -19,6 +19,7 @@ _SOURCE = BuiltinDriver(
     options=DRIVER_OPTIONS,
     point=parse_point,
     example_field="analog-input:1",
+    can_write=True,
 ).source("headworks.connectors.bacnet.runtime.source:BacnetSource")
 _TIMEOUT = replace(POLLER_OPTIONS["timeout"], meaning="The wait for each response, up to `1m`")
 

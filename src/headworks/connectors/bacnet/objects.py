@@ -7,6 +7,7 @@ from headworks.connector_api.polling.driver import Point
 
 WILDCARD_INSTANCE = (1 << 22) - 1  # no object has it; a device takes it for its own instance
 FLAGS = ("in-alarm", "fault", "overridden", "out-of-service")  # in the order of their bits
+PRIORITIES = range(8, 17)  # the higher ones, 1 to 7, are for safety and for the protection of equipment
 _EXAMPLE = "write, for example, analog-input:1 or AI:1"
 _NOTATIONS = (
     re.compile(r"(?P<type>[a-z][a-z_ -]*?)[ :,_-]*(?P<instance>[0-9]{1,7})"),
@@ -22,6 +23,11 @@ class ObjectType(NamedTuple):
     abbreviations: tuple[str, ...]
     value_type: type[bool | int | float]
     has_unit: bool = False
+
+    @property
+    def is_writable(self) -> bool:
+        """The other types measure."""
+        return self.name.endswith(("-output", "-value"))
 
 
 OBJECT_TYPES = (
@@ -56,6 +62,7 @@ class ObjectField(NamedTuple):
     kind: ObjectType
     instance: int
     flag: str = ""
+    priority: int = 0  # of writes, if it is declared
 
     def __str__(self) -> str:
         return f"{self.kind.name}:{self.instance} {self.flag}".strip()
@@ -72,8 +79,8 @@ def object_type(name: str) -> ObjectType | None:
 
 
 def parse_point(text: str) -> Point[ObjectField]:
-    """Parse `TYPE:INSTANCE [FLAG]`. Raises ValueError with a message and a hint."""
-    text = text.strip().lower()
+    """Parse `TYPE:INSTANCE [FLAG] [priority=N]`. Raises ValueError with a message and a hint."""
+    text, priority = _split_priority(text.strip().lower())
     start, _, last_word = text.rpartition(" ")
     flag = last_word if last_word in FLAGS else ""
     match = next(filter(None, (notation.fullmatch(start if flag else text) for notation in _NOTATIONS)), None)
@@ -86,4 +93,20 @@ def parse_point(text: str) -> Point[ObjectField]:
     instance = int(match["instance"])
     if instance >= WILDCARD_INSTANCE:
         raise ValueError(f"the instance {instance} is out of range; use 0 to {WILDCARD_INSTANCE - 1}")
-    return Point(ObjectField(kind, instance, flag), bool if flag else kind.value_type)
+    field = ObjectField(kind, instance, flag, priority)
+    return Point(field, bool if flag else kind.value_type, read_only=_read_only(field), can_release=True)
+
+
+def _split_priority(text: str) -> tuple[str, int]:
+    start, separator, number = text.partition(" priority=")
+    if separator and number not in map(str, PRIORITIES):
+        raise ValueError(f"invalid `priority`; use {PRIORITIES[0]} to {PRIORITIES[-1]}, after the object")
+    return start.strip(), int(number or 0)
+
+
+def _read_only(field: ObjectField) -> str:
+    if field.flag or not field.kind.is_writable:
+        return "only the present value of an output or a value object can be written"
+    if not field.priority:
+        return f"the field has no priority for writes; add one from 8 to 16, as in `{field} priority=16`"
+    return ""

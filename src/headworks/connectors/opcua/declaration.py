@@ -136,6 +136,7 @@ SOURCE = Connector(
     replayable=False,
     commit_interval_s=COMMIT_INTERVAL_S,
     check_fields=_check_fields,
+    check_write=lambda _address, _definition, _values: None,  # only the server knows
     hidden_fields=_hidden_fields,
     tags=TAGS,
     preview="headworks.connectors.opcua.runtime.source:preview",

@@ -1,6 +1,6 @@
 """`s7://HOST`: Siemens controllers, with the PUT/GET service of the classic S7 protocol.
 
-variables.py      addresses, types and decoding
+variables.py      addresses, types and encodings
 request_plan.py   groups variables into requests
 tag_tables.py     the tag tables that TIA Portal exports
 exports.py        the exports of WinCC and Kepware
@@ -42,6 +42,7 @@ S7 = BuiltinDriver(
     },
     point=parse_point,
     example_field="DB1.DBD4 REAL",
+    can_write=True,
 )
 _SOURCE = S7.source("headworks.connectors.s7.runtime.driver:create_source")
 SOURCES = (_SOURCE._replace(tags=TAGS, suggested_every="1s"),)

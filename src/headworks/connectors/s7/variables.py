@@ -5,10 +5,11 @@ The controller sends plain bytes and cannot check a type. So no type is guessed,
 
 import re
 import struct
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from headworks.connector_api.float32 import float32_text
-from headworks.connector_api.polling.driver import Bad, Point, Result
+from headworks.connector_api.polling.driver import Bad, Point, Result, WriteRefused
+lazy from headworks.connector_api.polling.exact_values import encoded, packed
 
 DATA_BLOCK = "DB"
 BLOCK_MAX = OFFSET_MAX = 65_535
@@ -87,6 +88,21 @@ class S7Variable(NamedTuple):
             return self._string(value, others[0], data[start:], encoding)
         return self._text(value, encoding) if isinstance(value, bytes) else value
 
+    def encode(self, raw: Any, encoding: str) -> bytes:
+        """The bytes of an unscaled value, with a whole byte for a bit. Raises WriteRefused if it does not fit."""
+        if not isinstance(raw, str):
+            return packed(_FORMATS[self.type], raw)
+        is_wide = self.type in ("WCHAR", "WSTRING")
+        text = encoded(raw, "utf-16-be" if is_wide else encoding)
+        char_bytes = 2 if is_wide else 1
+        if len(text) > (capacity := self.length or 1) * char_bytes:
+            raise WriteRefused(f"the string is longer than the field, which has room for {capacity}")
+        if self._text(text, encoding) != raw:
+            raise WriteRefused("the string would read back differently")
+        if not self.length:
+            return text.ljust(char_bytes, b"\0")
+        return struct.pack(_FORMATS[self.type], self.length, len(text) // char_bytes) + text
+
     def _string(self, capacity: int, length: int, data: bytes, encoding: str) -> Result:
         """The header is the only evidence that a string begins at this address."""
         if length > capacity or not 0 < capacity <= _LENGTH_MAX[self.type]:
@@ -111,14 +127,17 @@ class S7Variable(NamedTuple):
 def parse_point(text: str) -> Point[S7Variable]:
     """Parse `ADDRESS [TYPE]`. Raises ValueError with a message, and a hint after a semicolon."""
     variable = _parse_variable(" ".join(text.upper().split()))
+    read_only = (
+        "the CPU overwrites its inputs in each cycle; use a data block or a flag" if variable.area == "I" else ""
+    )
     if variable.type == "BOOL":
-        return Point(variable, bool)
+        return Point(variable, bool, read_only=read_only)
     if variable.type.endswith(("CHAR", "STRING")):
-        return Point(variable, str)
+        return Point(variable, str, read_only=read_only)
     if variable.type.endswith("REAL"):
-        return Point(variable, float)
+        return Point(variable, float, read_only=read_only)
     is_signed = _FORMATS[variable.type].islower()
-    return Point(variable, int, magnitude=1 << (8 * variable.size_bytes - is_signed))
+    return Point(variable, int, magnitude=1 << (8 * variable.size_bytes - is_signed), read_only=read_only)
 
 
 def _parse_variable(text: str) -> S7Variable:

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from headworks.connector_api.lists.device_lists import column_types, unpack
-from headworks.connector_api.polling.devices import PolledDevice
+from headworks.connector_api.polling.devices import CANNOT_WRITE, PolledDevice
 from headworks.connector_api.polling.driver import Driver, WriteRefused
 from headworks.errors import Unavailable
 from headworks.foundation.durations import duration
@@ -101,7 +101,7 @@ class PolledSource(BackgroundSource):
 
     async def perform_write(self, attempt: WriteAttempt) -> None:
         if not self._driver.can_write:
-            raise WriteRefused(f"the driver of {self.address.shown} cannot write")
+            raise WriteRefused(CANNOT_WRITE)
         request = attempt.request
         for line in self._lines:
             for state in line.states:

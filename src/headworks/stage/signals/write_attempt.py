@@ -10,7 +10,7 @@ from typing import Protocol
 from msgspec.structs import replace
 
 from headworks.connector_api.polling.driver import TOO_LATE, Bad, Deadline, Result, Suspect, WriteRefused
-from headworks.connector_api.polling.exact_values import is_same, raw_value, value_text
+from headworks.connector_api.polling.exact_values import is_same, quoted, raw_value
 from headworks.connector_api.polling.fields import PolledField
 from headworks.errors import Unavailable
 from headworks.model.signals.writes import FieldValue, FieldWrite, WriteOutcome, WriteResult
@@ -89,7 +89,7 @@ class WriteAttempt:
         before = _reading(field, _plain(await target.read(), WriteRefused))
         self._result = replace(self._result, before=before)
         if request.expect is not None and not is_same(before, request.expect):
-            raise WriteRefused(f"the device has {value_text(before)} instead of {value_text(request.expect)}")
+            raise WriteRefused(f"the device has {quoted(before)} instead of {quoted(request.expect)}")
         self._note("unknown", "the device has not responded")  # before the check, which `wait` relies on
         self._deadline.check()
         objection = await target.write(raw, self._deadline)
@@ -111,7 +111,7 @@ class WriteAttempt:
             if raw is None or _holds(field, current, raw):
                 self._note("confirmed", "")
                 return
-            self._note("accepted", f"the device has {value_text(after)} after the write")
+            self._note("accepted", f"the device has {quoted(after)} after the write")
 
     def _note_failure(self, cause: str) -> None:
         outcome = self._result.outcome

@@ -5,13 +5,22 @@ has only one quality, which could not show which of its values is doubtful. An o
 """
 
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Hashable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from headworks.connector_api.polling.driver import Bad, Device, DeviceUnavailable, Driver, Point, Result
+from headworks.connector_api.polling.driver import (
+    Bad,
+    Deadline,
+    Device,
+    DeviceUnavailable,
+    Driver,
+    Point,
+    Result,
+    plan_key,
+)
 from headworks.connectors.bacnet.objects import ObjectField, ObjectId, parse_point
-from headworks.connectors.bacnet.options import DOUBTFUL_FLAGS, DRIVER_OPTIONS, PORT
+from headworks.connectors.bacnet.options import DOUBTFUL_FLAGS, DRIVER_OPTIONS, PORT, station_of
 from headworks.connectors.bacnet.runtime.link import Link
 from headworks.connectors.bacnet.runtime.messages import (
     DEVICE,
@@ -24,6 +33,7 @@ from headworks.connectors.bacnet.runtime.messages import (
     Reference,
     reliability_text,
     unit_text,
+    write_property,
 )
 from headworks.connectors.bacnet.runtime.reader import Capacity, Reader
 from headworks.errors import Unavailable
@@ -48,10 +58,11 @@ class BacnetDriver(Driver[ObjectField]):
     default_port = PORT
     options = DRIVER_OPTIONS
     applies_timeout = True
+    can_write = True
 
     def __init__(self) -> None:
         self.report_units: UnitsListener = lambda _device, _units: None
-        self._known: dict[str, _KnownDevice] = {}
+        self._known: dict[Hashable, _KnownDevice] = {}
 
     def point(self, address: str, options: Mapping[str, Any]) -> Point[ObjectField]:
         return parse_point(address)
@@ -61,9 +72,9 @@ class BacnetDriver(Driver[ObjectField]):
 
 
 class BacnetSession:
-    """See `Session`."""
+    """See `WritingSession`."""
 
-    def __init__(self, link: Link, known: dict[str, _KnownDevice], report_units: UnitsListener) -> None:
+    def __init__(self, link: Link, known: dict[Hashable, _KnownDevice], report_units: UnitsListener) -> None:
         self._link = link
         self._known = known
         self._report_units = report_units
@@ -71,7 +82,7 @@ class BacnetSession:
     async def read(self, device: Device, points: Mapping[str, Point[ObjectField]]) -> dict[str, Result]:
         """After an outage, the limits are learned again, because the device or its router may have been replaced."""
         batch = device.options["batch"]
-        known = self._known.setdefault(device.name, _KnownDevice(Capacity(batch), Capacity(batch)))
+        known = self._known.setdefault(plan_key(device, points), _KnownDevice(Capacity(batch), Capacity(batch)))
         try:
             return await self._read(device, points, known)
         except TimeoutError, Unavailable:
@@ -94,9 +105,32 @@ class BacnetSession:
             known.units_due_at = time.monotonic() + UNITS_INTERVAL_S
         return {name: _result(field, contents, device.options["accept"] or ()) for name, field in fields.items()}
 
+    async def write(self, device: Device, point: Point[ObjectField], value: Any, deadline: Deadline) -> str | None:
+        """The present value alone would not show whether this priority is the one in control."""
+        field = point.address
+        await self._link.write(write_property(field, value), station_of(device.options), device.timeout_s, deadline)
+        try:
+            reader = Reader(self._link, device, Capacity(0))
+            commands = await reader.read_one(Reference(field.object_id, Property.PRIORITY_ARRAY))
+        except TimeoutError, Unavailable:
+            return "the priorities of the object could not be read back"
+        return _objection(commands, field.priority, is_release=value is None)
+
     async def close(self) -> None:
         """See `Session`."""
         self._link.close()
+
+
+def _objection(commands: Content, priority: int, *, is_release: bool) -> str | None:
+    """Why a write is not in effect, given the priority array. A value object need not have one."""
+    if not isinstance(commands, list) or len(commands) < priority:
+        return "the object has no priorities that can be read back" if is_release else None
+    if is_release:
+        return None if commands[priority - 1] is None else f"priority {priority} still has a value"
+    for higher, command in enumerate(commands[: priority - 1], 1):
+        if command is not None:
+            return f"priority {higher} overrides the value at priority {priority}"
+    return None
 
 
 def identity_of(instance: int) -> Reference:

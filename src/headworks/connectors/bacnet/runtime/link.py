@@ -9,9 +9,17 @@ from math import inf
 
 from msgspec.structs import replace
 
-from headworks.connector_api.polling.driver import Device, DeviceUnavailable, NoConnection
+from headworks.connector_api.polling.driver import (
+    TOO_LATE,
+    Deadline,
+    Device,
+    DeviceUnavailable,
+    NoConnection,
+    WriteRefused,
+)
 from headworks.connectors.bacnet.options import Station
 from headworks.connectors.bacnet.runtime.messages import (
+    INVALID,
     TOO_LONG,
     Content,
     Failure,
@@ -19,10 +27,11 @@ from headworks.connectors.bacnet.runtime.messages import (
     Request,
     Response,
     Unroutable,
+    WriteRequest,
     decode,
 )
 from headworks.connectors.bacnet.runtime.transport import calls, server
-from headworks.connectors.bacnet.runtime.transport.calls import Call, Endpoint, Read, Reply, Responder, WhoIs
+from headworks.connectors.bacnet.runtime.transport.calls import Call, Endpoint, Read, Reply, Responder, WhoIs, Write
 from headworks.stage.polling.line_session import os_error_text
 
 FROZEN_S = 5 * calls.HEARTBEAT_S
@@ -64,6 +73,23 @@ class Link:
     ) -> dict[Reference, Content] | Failure:
         """Raises TimeoutError, DeviceUnavailable or NoConnection."""
         reply = await self._call(Read(self._endpoint, self._local_port, station, request, timeout_s))
+        return self._outcome(reply, station)
+
+    async def write(self, request: WriteRequest, station: Station | None, timeout_s: float, deadline: Deadline) -> None:
+        """It is not repeated if the transport fails. Only WriteRefused means that nothing has changed."""
+        reply = await self._attempt(Write(self._endpoint, self._local_port, station, request, timeout_s, deadline.at))
+        if isinstance(reply, calls.Expired):
+            raise WriteRefused(TOO_LATE)
+        if isinstance(reply, calls.Unreachable):
+            raise NoConnection(reply.reason)
+        outcome = self._outcome(reply, station)
+        if isinstance(outcome, Failure) and not outcome.is_abort and outcome not in (INVALID, TOO_LONG):
+            raise WriteRefused(f"the device responded with {outcome.reason}")
+        if outcome:
+            reason = outcome.reason if isinstance(outcome, Failure) else INVALID.reason
+            raise DeviceUnavailable(f"the device responded with {reason}")
+
+    def _outcome(self, reply: Reply, station: Station | None) -> dict[Reference, Content] | Failure:
         if not isinstance(reply, calls.Received):
             raise TimeoutError
         self.response_times.append(reply.elapsed_s)

@@ -14,10 +14,20 @@ from bacpypes3.basetypes import EngineeringUnits, ErrorClass, ErrorCode, Reliabi
 from bacpypes3.errors import DecodingError, RejectException
 from bacpypes3.npdu import NPDU
 from bacpypes3.pdu import PDU, GlobalBroadcast, PDUData, RemoteStation
-from bacpypes3.primitivedata import ClosingTag, ContextTag, OpeningTag, Tag, TagClass, TagList, TagNumber
+from bacpypes3.primitivedata import (
+    ApplicationTag,
+    ClosingTag,
+    ContextTag,
+    OpeningTag,
+    Tag,
+    TagClass,
+    TagList,
+    TagNumber,
+)
 
 from headworks.connector_api.float32 import float32_text
-from headworks.connectors.bacnet.objects import FLAGS, ObjectId
+from headworks.connector_api.polling.exact_values import packed
+from headworks.connectors.bacnet.objects import FLAGS, ObjectField, ObjectId
 from headworks.connectors.bacnet.options import Station
 from headworks.connectors.bacnet.unit_symbols import UNIT_NAMES, UNIT_SYMBOLS
 
@@ -26,6 +36,7 @@ _HEADER = struct.Struct(">BBH")  # BACnet/IP, the function, and the length of th
 _BACNET_IP, _FORWARDED, _UNICAST, _BROADCAST = 0x81, 0x04, 0x0A, 0x0B
 _READ_PROPERTY: Final = 12
 _READ_PROPERTY_MULTIPLE: Final = 14
+_WRITE_PROPERTY: Final = 15
 _I_AM, _WHO_IS = 0, 8
 _REJECT_MESSAGE_TO_NETWORK = 3
 _MESSAGE_TOO_LONG = 4  # one of its reasons
@@ -44,6 +55,7 @@ class Property(IntEnum):
     OBJECT_LIST = 76
     OBJECT_NAME = 77
     PRESENT_VALUE = 85
+    PRIORITY_ARRAY = 87
     RELIABILITY = 103
     STATUS_FLAGS = 111
     UNITS = 117
@@ -64,6 +76,7 @@ class Failure(NamedTuple):
     reason: str
     is_about_size: bool = False  # a shorter request may succeed
     is_unknown_service: bool = False
+    is_abort: bool = False  # the device may have executed the request
 
 
 UNKNOWN_OBJECT, UNKNOWN_PROPERTY = Failure("unknown object"), Failure("unknown property")
@@ -80,8 +93,15 @@ class Request(NamedTuple):
     parameters: bytes
 
 
+class WriteRequest(NamedTuple):
+    """It has its own type, because a `Request` may be repeated."""
+
+    service: Literal[15]
+    parameters: bytes
+
+
 class Response(NamedTuple):
-    """`sender` is None for a device with its own IP address."""
+    """`sender` is None for a device with its own IP address. The outcome of a successful write is empty."""
 
     invoke_id: int
     sender: Station | None
@@ -127,7 +147,14 @@ def read_property_multiple(objects: Sequence[Sequence[Reference]]) -> Request:
     return Request(_READ_PROPERTY_MULTIPLE, bytes(TagList(tags).encode().pduData))
 
 
-def confirmed(request: Request, invoke_id: int, station: Station | None) -> bytes:
+def write_property(field: ObjectField, raw: float | None) -> WriteRequest:
+    """Command the present value at the field's priority, or release it with None. Raises WriteRefused."""
+    tags = [_object_tag(field.object_id), _number_tag(1, Property.PRESENT_VALUE)]
+    tags += [OpeningTag(3), _value_tag(field, raw), ClosingTag(3), _number_tag(4, field.priority)]
+    return WriteRequest(_WRITE_PROPERTY, bytes(TagList(tags).encode().pduData))
+
+
+def confirmed(request: Request | WriteRequest, invoke_id: int, station: Station | None) -> bytes:
     """The datagram of a request."""
     message = apdu.ConfirmedRequestPDU(request.service)
     message.apduInvokeID = invoke_id
@@ -184,6 +211,22 @@ def _number_tag(tag_number: int, value: int) -> Any:
     return ContextTag(tag_number, value.to_bytes((value.bit_length() + 7) // 8 or 1))
 
 
+def _value_tag(field: ObjectField, raw: float | None) -> Any:
+    """A device accepts only the data type of the object. Integers have no leading zeros."""
+    if raw is None:
+        return ApplicationTag(TagNumber.null, b"")
+    if isinstance(raw, bool):
+        return ApplicationTag(TagNumber.enumerated, bytes([raw]))
+    if field.kind.name == "large-analog-value":
+        return ApplicationTag(TagNumber.double, packed(">d", raw))
+    if not isinstance(raw, int):
+        return ApplicationTag(TagNumber.real, packed(">f", raw))
+    if field.kind.name == "integer-value":
+        size_bytes = max(raw, ~raw).bit_length() // 8 + 1
+        return ApplicationTag(TagNumber.integer, packed(">i", raw)[-size_bytes:])
+    return ApplicationTag(TagNumber.unsigned, packed(">I", raw).lstrip(b"\0") or b"\0")
+
+
 def _property_tags(reference: Reference, first_number: int) -> Iterator[Any]:
     yield _number_tag(first_number, reference.property)
     if reference.element is not None:
@@ -209,6 +252,8 @@ def _decode(datagram: bytes, skips_outcome: bool) -> Response | Unroutable | IAm
     if isinstance(message, apdu.UnconfirmedRequestPDU) and message.apduService == _I_AM:
         device = _value(Tag.decode(message))
         return IAm(device.instance, sender, origin) if isinstance(device, ObjectId) else None
+    if isinstance(message, apdu.SimpleAckPDU) and message.apduService == _WRITE_PROPERTY:
+        return Response(message.apduInvokeID, sender, {})
     if isinstance(message, (apdu.ComplexAckPDU, apdu.ErrorPDU, apdu.RejectPDU, apdu.AbortPDU)):
         try:
             return Response(message.apduInvokeID, sender, {} if skips_outcome else _outcome(message))
@@ -221,7 +266,8 @@ def _outcome(message: Any) -> dict[Reference, Content] | Failure:
     if isinstance(message, (apdu.RejectPDU, apdu.AbortPDU)):
         reason = str(message.apduAbortRejectReason).replace("-", " ")
         is_unknown = reason == "unrecognized service"
-        return Failure(f"a refused request ({reason})", is_about_size=not is_unknown, is_unknown_service=is_unknown)
+        is_abort = isinstance(message, apdu.AbortPDU)
+        return Failure(f"a refused request ({reason})", not is_unknown, is_unknown, is_abort)
     if isinstance(message, apdu.ComplexAckPDU) and message.apduSeg:  # although the request has ruled that out
         return TOO_LONG
     items = _nested(TagList.decode(PDUData(message.pduData)))
@@ -285,7 +331,8 @@ def _error(items: list[Any]) -> Failure:
     reason = _words(ErrorCode, code)
     is_about_size = error_class == ErrorClass.resources or reason.startswith("abort")
     is_unknown_service = reason in ("reject unrecognized service", "service request denied")
-    return Failure(f"error {reason}" if reason.isdigit() else reason, is_about_size, is_unknown_service)
+    is_abort = error_class == ErrorClass.communication or reason == "timeout"  # as a gateway reports them
+    return Failure(f"error {reason}" if reason.isdigit() else reason, is_about_size, is_unknown_service, is_abort)
 
 
 def _value(tag: Any) -> Content:

@@ -1,4 +1,4 @@
-"""A read-only session with an OPC UA server: connecting, resuming, reading and decoding.
+"""A session with an OPC UA server: connecting, resuming, reading and decoding.
 
 asyncua provides the secure channel and the encoding. Its supervisor is not started, because `subscription.py` decides
 whether to resume a session or to replace it.

@@ -12,6 +12,7 @@ from operator import attrgetter
 from asyncua.ua.uaerrors import UaStatusCodeError
 
 from headworks.connector_api.lists.device_lists import column_types
+from headworks.connector_api.polling.driver import WriteRefused
 from headworks.connectors.opcua.runtime.browsing import unlisted_warning, variable_table
 from headworks.connectors.opcua.runtime.change_records import ChangeColumns
 from headworks.connectors.opcua.runtime.limits import status_of
@@ -37,6 +38,8 @@ from headworks.stage.signals.named_values import publish_values
 from headworks.stage.signals.sender_clock import JITTER_MS_MAX, SenderClock
 from headworks.streams.log.record_batch import Record
 from headworks.unit.outbox import ReadingColumns
+lazy from headworks.connectors.opcua.runtime.writing import write_variable
+lazy from headworks.stage.signals.write_attempt import WriteAttempt
 
 _TYPES = {"value": FLOAT64, "text": TEXT, "quality": TEXT, "status": TEXT, "source_time": FieldType("timestamptz")}
 
@@ -71,6 +74,7 @@ class OpcUaSource(BackgroundSource):
             self.units = {item.name: unit for item in variables if (unit := item.columns.get("unit"))} | self.units
         self._clock_problems: dict[str, str] = {}  # by variable
         self._started_at = 0.0
+        self._write_turn = asyncio.Lock()
         self._read_variables = list[Variable]()  # the subscription's list, once each variable has had a reading
         self._is_list = bool(route.spec.tags) or "subtree" in route.source.options
 
@@ -80,6 +84,17 @@ class OpcUaSource(BackgroundSource):
             await asyncio.gather(self._subscription.run(), self._sample_rows())
         else:
             await self._subscription.run()
+
+    async def perform_write(self, attempt: WriteAttempt) -> None:
+        request = attempt.request
+        node_ids = {variable.name: variable.node_id for variable in self._subscription.variables}
+        node_id = node_ids.get(request.field) or node_ids.get(f"{request.device}.{request.field}")
+        if node_id is None:
+            raise WriteRefused(f"the stage reads no variable `{request.field}`")
+        async with attempt.turn(self._write_turn):
+            if (session := self._subscription.connected_session) is None:
+                raise WriteRefused(f"the stage is not connected to {self.address.shown}")
+            await write_variable(session, node_id, attempt)
 
     async def _sample_rows(self) -> None:
         """The first sample waits for the initial values."""

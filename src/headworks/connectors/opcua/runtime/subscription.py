@@ -91,6 +91,7 @@ class OpcUaSubscription:
         self._on_updates, self._on_time = on_updates, on_time
         self._on_connection = on_connection
         self.observer: SessionObserver | None = None
+        self.connected_session: OpcUaSession | None = None
         self.variables = list[Variable]()
         self.bad_variables = list[Variable]()  # those of them whose latest reading is bad, in the same order
         self._bad_positions = set[int]()
@@ -181,9 +182,11 @@ class OpcUaSubscription:
         subscribed = asyncio.Event()
         loops = self._publishing.run(), self._session.keep_alive(), self._watch(subscribed), self._observe(subscribed)
         tasks = [asyncio.create_task(loop) for loop in loops]
+        self.connected_session = self._session
         try:
             await asyncio.gather(*tasks)
         finally:
+            self.connected_session = None
             await cancel_all(tasks)
 
     async def _observe(self, subscribed: asyncio.Event) -> None:

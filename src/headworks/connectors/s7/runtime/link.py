@@ -9,16 +9,18 @@ import struct
 from collections.abc import Sequence
 
 from snap7.async_client import AsyncISOTCPConnection
-from snap7.datatypes import S7Area
+from snap7.datatypes import S7Area, S7WordLen
 from snap7.error import S7Error, get_protocol_error_message
 from snap7.s7protocol import S7Function, S7Protocol
 
-from headworks.connector_api.polling.driver import Device, DeviceUnavailable, NoConnection
+from headworks.connector_api.polling.driver import Deadline, Device, DeviceUnavailable, NoConnection, WriteRefused
 from headworks.connectors.s7.declaration import CONNECTION_TYPES
 from headworks.connectors.s7.request_plan import ByteRange
+from headworks.connectors.s7.variables import S7Variable
 
 PDU_BYTES_MIN, PDU_BYTES_MAX = 64, 960
 FRAGMENTS_MAX = 16  # of one response
+WRITE_HEADER_BYTES = 28  # of a request with one item
 _AREAS = {"DB": S7Area.DB, "I": S7Area.PE, "Q": S7Area.PA, "M": S7Area.MK}
 _HEADER = struct.Struct(">BBxx2sHH")  # protocol, kind, sequence number, sizes of parameters and data
 _ITEM = struct.Struct(">BBH")  # return code, unit of the length, length
@@ -26,7 +28,7 @@ _PROTOCOL_ID, _USER_DATA = 0x32, 7
 _ERROR_BYTES = {2: 2, 3: 2, _USER_DATA: 0}  # after the header, by the kind of response
 _MODE_LIST = 0x0424  # the system status list with the current operating mode
 _MODE_RECORD = struct.Struct(">B3xH6x3xB")  # return code, list, and the previous and current mode in four bits each
-_SUCCESS = 0xFF
+SUCCESS, ACCESS_DENIED = 0xFF, 0x03  # return codes
 _LENGTH_IN_BITS = (4, 5)
 _SERVICE_REFUSED = 0x8104
 _INVALID = "the response is not valid in the S7 protocol"
@@ -70,6 +72,26 @@ class S7Link:
             raise OSError(_INVALID)
         return split_items(data, [item.size_bytes for item in ranges])
 
+    async def write(self, variable: S7Variable, data: bytes, deadline: Deadline) -> int:
+        """The controller's return code. A bit has its own address, so the rest of its byte is not written."""
+        if WRITE_HEADER_BYTES + len(data) > self.pdu_bytes:
+            raise WriteRefused("the string is too long for one request")
+        is_bit = variable.type == "BOOL"
+        start = 8 * variable.offset + variable.bit if is_bit else variable.offset
+        unit = S7WordLen.BIT if is_bit else S7WordLen.BYTE
+        request = self._protocol.build_write_request(_AREAS[variable.area], variable.block, start, unit, data)
+        writer = self._connection._writer
+        if writer is None or writer.is_closing():
+            raise WriteRefused("the connection was closed")
+        with deadline.guard(writer.get_extra_info("socket")):
+            try:
+                parameters, codes = await self._request(request)
+            except DeviceUnavailable:
+                return ACCESS_DENIED
+        if parameters != bytes([S7Function.WRITE_AREA, 1]) or not codes:
+            raise OSError(_INVALID)
+        return codes[0]
+
     async def read_mode(self) -> int:
         """The number of the operating mode, or 0 if the CPU does not report it."""
         try:
@@ -79,7 +101,7 @@ class S7Link:
         if len(data) < _MODE_RECORD.size:
             return 0
         code, status_list, modes = _MODE_RECORD.unpack_from(data)
-        return modes & 0x0F if (code, status_list) == (_SUCCESS, _MODE_LIST) else 0
+        return modes & 0x0F if (code, status_list) == (SUCCESS, _MODE_LIST) else 0
 
     async def close(self) -> None:
         await self._connection.disconnect()
@@ -134,7 +156,7 @@ def split_items(data: bytes, sizes: Sequence[int]) -> list[bytes | int]:
             raise OSError(_INVALID)
         code, unit, length = _ITEM.unpack_from(data, position)
         position += _ITEM.size
-        if code != _SUCCESS:  # it has no data, whatever its length says
+        if code != SUCCESS:  # it has no data, whatever its length says
             items.append(code)
             continue
         if length != size_bytes * (8 if unit in _LENGTH_IN_BITS else 1):

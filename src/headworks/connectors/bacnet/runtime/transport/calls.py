@@ -5,7 +5,7 @@ from typing import NamedTuple
 import msgspec
 
 from headworks.connectors.bacnet.options import Station
-from headworks.connectors.bacnet.runtime.messages import Request
+from headworks.connectors.bacnet.runtime.messages import Request, WriteRequest
 
 NAME = "headworks-bacnet-1"  # an incompatible change needs a new number, since processes may run different versions
 LINE_BYTES_MAX = 4 << 20
@@ -21,6 +21,17 @@ class Read(msgspec.Struct, tag=True):
     station: Station | None
     request: Request
     timeout_s: float
+
+
+class Write(msgspec.Struct, tag=True):
+    """Like `Read`, but it is sent at most once, and not after `deadline`, a time of the machine's monotonic clock."""
+
+    endpoint: Endpoint
+    local_port: int
+    station: Station | None
+    request: WriteRequest
+    timeout_s: float
+    deadline: float
 
 
 class WhoIs(msgspec.Struct, tag=True):
@@ -56,6 +67,10 @@ class Silence(msgspec.Struct, tag=True):
     """The request has timed out."""
 
 
+class Expired(msgspec.Struct, tag=True):
+    """A `Write` was not sent, because its deadline had passed."""
+
+
 class Unreachable(msgspec.Struct, tag=True):
     """No request can reach the endpoint."""
 
@@ -68,8 +83,8 @@ class Found(msgspec.Struct, tag=True):
     responders: list[Responder]
 
 
-Call = Read | WhoIs
-Reply = Received | Silence | Unreachable | Found
+Call = Read | Write | WhoIs
+Reply = Received | Silence | Expired | Unreachable | Found
 CALLS: msgspec.json.Decoder[Call] = msgspec.json.Decoder(Call)
 REPLIES: msgspec.json.Decoder[Reply | Heartbeat] = msgspec.json.Decoder(Reply | Heartbeat)
 

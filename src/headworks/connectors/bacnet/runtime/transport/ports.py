@@ -15,7 +15,7 @@ from contextlib import contextmanager, suppress
 from headworks.connector_api.polling.driver import NoConnection
 from headworks.connectors.bacnet.runtime import messages
 from headworks.connectors.bacnet.runtime.messages import IAm, Response, Unroutable
-from headworks.connectors.bacnet.runtime.transport.calls import Endpoint, Read, Received, Unreachable
+from headworks.connectors.bacnet.runtime.transport.calls import Endpoint, Read, Received, Unreachable, Write
 from headworks.native.datagrams import collect_errors, refused_destinations
 from headworks.native.tcp import is_port_taken
 from headworks.stage.polling.line_session import os_error_text
@@ -29,7 +29,7 @@ INVOKE_IDS = 256
 class Exchange:
     """A request with its invoke ID. A repeated one may get two responses."""
 
-    def __init__(self, port: Port, call: Read, invoke_id: int) -> None:
+    def __init__(self, port: Port, call: Read | Write, invoke_id: int) -> None:
         self.call = call
         self._port = port
         self._datagram = messages.confirmed(call.request, invoke_id, call.station)
@@ -70,7 +70,7 @@ class Port:
         asyncio.get_running_loop().add_reader(udp, self._receive)
 
     @contextmanager
-    def exchange(self, call: Read) -> Iterator[Exchange]:
+    def exchange(self, call: Read | Write) -> Iterator[Exchange]:
         """Reserve an invoke ID. Raises NoConnection."""
         host = call.endpoint[0]
         exchanges = self._exchanges.setdefault(host, {})

@@ -10,7 +10,15 @@ from contextlib import ExitStack, contextmanager, suppress
 
 from headworks.connector_api.polling.driver import NoConnection
 from headworks.connectors.bacnet.runtime.transport import calls
-from headworks.connectors.bacnet.runtime.transport.calls import Call, Endpoint, Found, Heartbeat, Unreachable, WhoIs
+from headworks.connectors.bacnet.runtime.transport.calls import (
+    Call,
+    Endpoint,
+    Found,
+    Heartbeat,
+    Unreachable,
+    WhoIs,
+    Write,
+)
 from headworks.connectors.bacnet.runtime.transport.ports import Port, Ports
 from headworks.connectors.bacnet.runtime.transport.trunk import Respond, Trunk
 from headworks.connectors.bacnet.runtime.transport.who_is import find_devices
@@ -110,8 +118,12 @@ class _Transport:
     async def _execute(self, port: Port, call: Call, respond: Respond) -> None:
         if isinstance(call, WhoIs):
             respond(Found(await find_devices(self._ports, call)))
+            return
+        trunk = self._trunks[call.endpoint, call.station.network if call.station else 0]
+        if isinstance(call, Write):
+            respond(await trunk.write(port, call))
         else:
-            await self._trunks[call.endpoint, call.station.network if call.station else 0].read(port, call, respond)
+            await trunk.read(port, call, respond)
 
     @contextmanager
     def _heartbeats(self, send: Callable[[], None]) -> Iterator[None]:

@@ -6,12 +6,13 @@ recent response times, and the next one waits for the second response.
 """
 
 import asyncio
+import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 
 from headworks.connectors.bacnet.options import Station
-from headworks.connectors.bacnet.runtime.transport.calls import Read, Received, Reply, Silence
+from headworks.connectors.bacnet.runtime.transport.calls import Expired, Read, Received, Reply, Silence, Write
 from headworks.connectors.bacnet.runtime.transport.ports import Exchange, Port
 
 SAMPLES = 16
@@ -46,7 +47,23 @@ class Trunk:
                 else:
                     await self._complete(exchange, respond)
 
-    def _late_s(self, call: Read) -> float:
+    async def write(self, port: Port, call: Write) -> Reply:
+        """A write is never repeated. Raises NoConnection."""
+        try:
+            async with asyncio.timeout(call.deadline - time.monotonic()):
+                await self._turn.acquire()
+        except TimeoutError:
+            return Expired()
+        try:
+            with port.exchange(call) as exchange:
+                if time.monotonic() >= call.deadline:
+                    return Expired()
+                exchange.send()
+                return await exchange.reply_by(call.timeout_s) or Silence()
+        finally:
+            self._turn.release()
+
+    def _late_s(self, call: Read | Write) -> float:
         return min(MARGIN * max(self._response_times, default=0.0), call.timeout_s)
 
     async def _probe(self, exchange: Exchange, turn: AsyncExitStack) -> Reply:
@@ -67,7 +84,7 @@ class Trunk:
         if reply is None:
             await exchange.reply_by(hold_s)
 
-    def _probed(self, call: Read, reply: Reply | None) -> Reply:
+    def _probed(self, call: Read | Write, reply: Reply | None) -> Reply:
         if isinstance(reply, Received):
             self._silent.discard(call.station)
             self._response_times.append(reply.elapsed_s)
