@@ -51,7 +51,7 @@ MEMORY = {
     1: bytes.fromhex("000000004366199a"),
     2: COUNTING,
     3: b"\xfe\xfa" + b"x" * 254,
-    9: bytes(2),  # written by the contract
+    99: bytes(2),  # written by the contract
     4: bytes.fromhex("7fc00000 040181000000 0203"),
     **{100 + index: bytes.fromhex(data) for index, (_, data, _) in enumerate(TYPES)},
 }
@@ -100,7 +100,7 @@ class TestContract(DriverContract):
     fields: ClassVar = {"bar": "%DB1.DBD4 REAL", "celsius": "%MW10 INT * 0.1", "running": "%Q0.1"}
     expected: ClassVar = {"bar": 230.1, "celsius": -12.3, "running": True}
     unknown_field = "%DB1.DBW8 INT"
-    written_field = "DB9.DBW0 INT * 0.1"
+    written_field = "DB99.DBW0 INT * 0.1"
     written_values = (74.5, -0.1)
 
     @pytest.fixture(autouse=True)

@@ -5,7 +5,7 @@ import math
 import pytest
 
 from headworks.connector_api.polling.driver import Point, WriteRefused
-from headworks.connector_api.polling.exact_values import encoded, is_same, packed, raw_value
+from headworks.connector_api.polling.exact_values import encoded, is_same, packed, quoted, raw_value
 from headworks.connector_api.polling.fields import PolledField, split_definition
 from headworks.connector_api.registry import SOURCES, parse_address
 
@@ -96,6 +96,10 @@ def test_nothing_is_rounded_or_clamped_to_fit_a_type():
         assert refusal(packed, number_format, raw) == OVERFLOW
     for raw in (16_777_217.0, 0.123456789, 1e-50):
         assert refusal(packed, ">f", raw) == "the value has more digits than the 32-bit float of the field can hold"
+
+
+def test_a_missing_value_is_named_in_messages():
+    assert quoted(None) == "no value"
 
 
 def test_no_character_is_replaced():

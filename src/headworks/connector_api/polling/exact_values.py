@@ -59,7 +59,7 @@ def _floats_near(number: float) -> list[float]:
 
 def is_same(first: object, second: object) -> bool:
     """Whether two values are equal. A float stands for its shortest decimal form, and a boolean for 0 or 1."""
-    if type(first) is type(second) or not {type(first), type(second)} <= {int, float}:
+    if {type(first), type(second)} != {int, float}:
         return first == second
     return Decimal(str(first)) == Decimal(str(second))
 

@@ -20,9 +20,11 @@ from headworks.connector_api.polling.driver import (
     WritingSession,
 )
 from headworks.errors import Error
+from headworks.foundation.control_characters import one_line, strip_controls
 from headworks.native.devices import error_text
 
 CLOSE_S = 1.0
+REASON_CHARS_MAX = 300
 MISSING = Bad("no result from the driver")
 log = logging.getLogger("headworks")
 
@@ -138,3 +140,9 @@ def os_error_text(error: OSError) -> str:
     if error.errno and error.errno > 0 and type(error).__module__ == "builtins":  # TLS errors have their own numbers
         return error_text(error.errno)
     return error.strerror or str(error) or ("timed out" if isinstance(error, TimeoutError) else "the connection failed")
+
+
+def printable_reason(reason: object) -> str:
+    """One short line, although a driver may quote a device's response."""
+    text = str(reason)[:REASON_CHARS_MAX].encode(errors="replace").decode()
+    return one_line(strip_controls(text)) or "unknown error"

@@ -14,8 +14,7 @@ from headworks.foundation.addresses import join_host_port
 from headworks.foundation.sizes import NAMES_SHOWN_MAX, first_few
 from headworks.model.signals.device_readings import DeviceFault
 from headworks.stage.polling.line_schedule import TIMER_TOLERANCE, LineSchedule
-from headworks.stage.polling.line_session import MISSING, LineSession, SessionField
-from headworks.stage.polling.reasons import printable_reason
+from headworks.stage.polling.line_session import MISSING, LineSession, SessionField, printable_reason
 lazy from headworks.stage.signals.write_attempt import WriteAttempt
 
 # A gateway is blamed without trying its other devices after so many timeouts in a row, and so long without a response.
@@ -156,8 +155,9 @@ class PolledLine:
         name = attempt.request.field
         field = state.fields[name]
         async with attempt.turn(self._turn):
+            device = replace(state.device, timeout_s=self._schedule.timeout_s(time.monotonic()))
             try:
-                await attempt.perform(field, SessionField(self.session, state.device, name, field.point))
+                await attempt.perform(field, SessionField(self.session, device, name, field.point))
             except asyncio.CancelledError:
                 await self.session.close()
                 raise

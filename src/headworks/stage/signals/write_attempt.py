@@ -14,7 +14,7 @@ from headworks.connector_api.polling.exact_values import is_same, quoted, raw_va
 from headworks.connector_api.polling.fields import PolledField
 from headworks.errors import Unavailable
 from headworks.model.signals.writes import FieldValue, FieldWrite, WriteOutcome, WriteResult
-from headworks.stage.polling.reasons import printable_reason
+from headworks.stage.polling.line_session import printable_reason
 
 FINISH_S = 4.0  # after the deadline, for the response and for reading back
 READ_BACK_PAUSES_S = (0.0, 0.1, 0.2, 0.4)  # a device may show a new value only after its next cycle

@@ -7,6 +7,7 @@ from typing import Any
 
 from asyncua import ua
 from asyncua.common.node import Node
+from asyncua.ua.attribute_ids import AttributeIds
 from asyncua.ua.ua_binary import struct_from_binary
 from asyncua.ua.uaerrors import UaStatusCodeError
 
@@ -61,7 +62,7 @@ async def write_variable(session: OpcUaSession, node_id: str, attempt: WriteAtte
 
 async def _variant_type(node: Node) -> ua.VariantType:
     """For an enumeration or another derived type, the current value shows the encoding."""
-    data_type, current = await node.read_attributes([ua.AttributeIds.DataType, ua.AttributeIds.Value])
+    data_type, current = await node.read_attributes([AttributeIds.DataType, AttributeIds.Value])
     if data_type.StatusCode and data_type.StatusCode.is_bad():
         raise WriteRefused(f"the variable cannot be read ({data_type.StatusCode.name})")
     variant = current.Value or ua.Variant()
@@ -103,7 +104,7 @@ class _NodeField:
             encoded(raw, "UTF-8")
         value = ua.DataValue(ua.Variant(raw, self._variant_type), StatusCode=None)
         request = ua.WriteRequest()
-        request.Parameters.NodesToWrite = [ua.WriteValue(self._node.nodeid, ua.AttributeIds.Value, Value=value)]
+        request.Parameters.NodesToWrite = [ua.WriteValue(self._node.nodeid, AttributeIds.Value, Value=value)]
         return request
 
     async def _send(self, request: ua.WriteRequest, deadline: Deadline) -> ua.StatusCode:
