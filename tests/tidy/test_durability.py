@@ -27,7 +27,7 @@ USER_REQUESTS = ("operations/plugin_packages.py", "operations/machine/", "cli/co
 # Patterns of `module:function`, by reason.
 UNSYNCED = {
     "kernel interfaces": ("native/*", "host/cgroups/*", "stage/worker_threads.py:name_thread"),
-    "a marker for a killed process; the final record is synced": ("host/pending_changes.py:begin",),
+    "a marker for a killed process, unless `begin_durably` syncs it": ("host/pending_changes.py:_create",),
     "temporary files and probes": (
         "nodes/bootstrap.py:main", "recipes/keepalived/member.py:*",
         "operations/doctor/homes.py:home_writable", "operations/plugin_packages.py:_own_constraint",

@@ -104,7 +104,8 @@ def test_an_interrupted_write_is_never_repeated_late_or_unaudited(plant, fault: 
     requested_at = time.monotonic()
     with ThreadPoolExecutor() as pool:
         pending = pool.submit(Client(here.home).write, "pasteur", "setpoint", raw / 10)
-        wait_for(has_struck.is_set, f"the step {step}")
+        wait_for(lambda: has_struck.is_set() or pending.done())
+        assert has_struck.is_set(), pending.result()
         if "freeze" in fault:
             wait_for(lambda: time.monotonic() > requested_at + FROZEN_S)
             os.kill(pid, signal.SIGCONT)

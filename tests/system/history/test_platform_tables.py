@@ -65,7 +65,7 @@ def test_the_platform_has_tables_of_its_own(tmp_path):
         columns = {name: dict(table_columns(client, name, PlatformZone(), tmp_path)) for name in table_names(client)}
         assert [".".join(name) for name in columns] == [
             *("history.readings", "reports.heat", "platform.signals", "platform.current_values", "platform.alarms"),
-            *(".alerts.hot", ".readings"),
+            *("platform.writes", ".alerts.hot", ".readings"),
         ]
         assert {"level", "celsius", "quality"} < columns["history", "readings"].keys()
         assert columns["reports", "heat"]["mean"] == "DOUBLE"

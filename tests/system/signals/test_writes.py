@@ -15,6 +15,8 @@ from support.cli import Site, site
 from support.console import call
 from support.grants import add_key, call_as
 from support.libmodbus_server import LibmodbusServer, libmodbus_server
+from support.node_opcua import node_opcua
+from support.opcua import NAMESPACE
 from support.waiting import wait_for
 from support.writes import SETPOINT, audited, stage_on, wait_until_writable
 
@@ -184,3 +186,17 @@ def test_the_live_value_of_a_stage_cannot_be_set(plant: Plant) -> None:
     assert here.hw("values", "get", "pasteur.flow").out == "0\n"
     for value in ("1", "2"):
         here.hw("values", "set", "lab.fat", value).good()
+
+
+@pytest.mark.slow
+def test_opc_ua_variables_are_addressed_as_their_readings(tmp_path) -> None:
+    with node_opcua(tmp_path, writable=True) as port, site() as here:
+        source = f"opc.tcp://127.0.0.1:{port}?namespace={NAMESPACE}"
+        settings = "fields: {speed: s=Int16, run: s=Boolean}, writable: {speed: {min: 0, max: 9}}, to: readings"
+        stages = {"changes": source, "rows": f"{source}&sample=1s"}
+        here.up("stages:\n" + "".join(f'  {name}: {{from: "{url}", {settings}}}\n' for name, url in stages.items()))
+        client = Client(here.home)
+        wait_for(lambda: client.write("speed", "value", 5)["outcome"] == "confirmed")
+        wait_for(lambda: client.write("rows", "speed", 6, expect=5)["outcome"] == "confirmed")
+        assert client.write("run", "value", 1)["outcome"] == client.write("run", "speed", 1)["outcome"] == "refused"
+        assert [json.loads(line)[2] for line in (tmp_path / "writes.log").read_text().splitlines()] == [5, 6]

@@ -28,6 +28,8 @@ def test_the_station_collects_reports_and_raises_its_alarm(station: Site) -> Non
     assert "3 tests passed" in station.hw("test").good().out
     shifts = station.hw("report", "pumping", "--last", "day", "--json").good().json["rows"]
     assert len(shifts) == 6 and all(row["volume"] > 100 and row["coverage"] > 0 for row in shifts)
+    wait_for(lambda: station.hw("values", "write", "pump-2", "stop_level", "1.2", "--expect", "0.8").good())
+    wait_for(lambda: station.hw("values", "get", "pump-1.stop_level", "pump-2.stop_level").out == "0.8\n1.2\n")
     for name in ("plc", "pumps"):
         pid = station.units()[name]["pid"]
         os.kill(pid, signal.SIGKILL)

@@ -45,4 +45,10 @@ def test_a_clogged_pump_gets_hot_and_moves_less() -> None:
 
 def test_registers_hold_scaled_values() -> None:
     plant = Plant(1, 1, level_m=1.234, flow_m3h=139.96, pressure_bar=2.1, temperature_c=57.04, running=True)
-    assert to_registers(plant) == [1234, 1400, 2100, 570, 1]
+    assert to_registers(plant) == [1234, 1400, 2100, 570, 1, 80]
+
+
+def test_the_pump_stops_at_its_stop_level() -> None:
+    draining = replace(STATIONS[1], level_m=1.1, running=True)
+    assert step(draining, 1, random.Random(1)).running
+    assert not step(replace(draining, stop_level_m=1.2), 1, random.Random(1)).running

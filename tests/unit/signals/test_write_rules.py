@@ -5,12 +5,14 @@ from msgspec.structs import replace
 
 from headworks.cli.commands.values_write import exact_value
 from headworks.errors import Refused
-from headworks.model.signals.writes import WritableField
+from headworks.model.changes import ChangeRecord
+from headworks.model.signals.writes import DeviceWrite, WritableField
 from headworks.model.stage.specs import StageSpec
 from headworks.model.state import Now, Run
 from headworks.signals.writable_readings import WritableReadings
 from headworks.signals.write_access import app_refusal, confining_app, lateness_refusal
 from headworks.signals.write_limits import count_refusal, rounding_refusal, value_refusal
+from headworks.system.changes.recorder import _routine_kind
 
 RUN = Run("shop/setback#3", 3, "cron", "", 1, intended_at=10.0)
 
@@ -83,3 +85,12 @@ def test_a_reading_has_only_the_limits_of_its_own_field(source, writable):
     readings = WritableReadings(StageSpec(source, (), fields=fields, writable=limits))
     candidates = [("level", "value"), ("level", "text"), ("level", "status"), ("tank", "value"), ("tank", "level")]
     assert [candidate for candidate in candidates if readings.limits(*candidate)] == writable
+
+
+def test_only_refused_writes_can_be_dropped_as_routine():
+    write = DeviceWrite("a", 0.0, "unit main/setback", "plc", "level", 1)
+    records = [
+        ChangeRecord("a", 0.0, write.by, "values write", outcome, write=write)
+        for outcome in ("done", "accepted", "interrupted", "refused")
+    ]
+    assert [_routine_kind(record) is not None for record in records] == [False, False, False, True]

@@ -77,7 +77,7 @@ function change({ key, stage, node = "" }, { field, value: expect, unit }, limit
     const value = parsed(input.value.trim(), limits);
     deadline ??= now() + WRITE_S;
     const body = { device: key, field, value, expect, note: note.value.trim(), stage, node, not_after: deadline };
-    /** @type {{ outcome: "confirmed" | keyof HEADINGS, reason: string }} */
+    /** @type {{ outcome: "confirmed" | keyof typeof HEADINGS, reason: string }} */
     const { outcome, reason } = await send("v1/writes", body).catch((fault) => {
       if (fault.status && fault.code !== "key_reused") deadline = null;
       throw fault;
