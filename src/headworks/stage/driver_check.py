@@ -9,7 +9,7 @@ import sys
 import msgspec
 
 from headworks import plugins
-from headworks.connector_api.polling.devices import resolve_stage
+from headworks.connector_api.polling.devices import resolve_stage, writable_problems
 from headworks.errors import Error
 from headworks.model.stage.specs import Address, StageSpec
 from headworks.stage.plugin_loading import load_driver
@@ -24,8 +24,11 @@ def main(home: str, name: str) -> None:
             driver = load_driver(plugins.find(home, name, plugins.DRIVER))
         except Error as error:
             sys.exit(error.message)
-        results = [resolve_stage(driver, address, spec, name, unresolved) for address, spec, unresolved in stages]
-        output.write(msgspec.json.encode([result.problems for result in results]))
+        problems = []
+        for address, spec, unresolved in stages:
+            resolution = resolve_stage(driver, address, spec, name, unresolved)
+            problems.append([*resolution.problems, *writable_problems(driver, spec, resolution)])
+        output.write(msgspec.json.encode(problems))
 
 
 if __name__ == "__main__":

@@ -85,6 +85,20 @@ def test_the_driver_validates_options_fields_and_devices():
         assert message in output
 
 
+@pytest.mark.parametrize(
+    ("code", "message"),
+    [(DRIVER, "cannot hold 0.55 exactly"), (DRIVER + "ScaleDriver.can_write = False\n", "this driver cannot write")],
+    ids=["value", "driver"],
+)
+def test_the_driver_validates_writable_fields(code, message):
+    stages = """
+  a: {from: "plugin:scale://127.0.0.1", fields: {kg: LIMIT * 0.1}, writable: {kg: {values: [0.55]}}, to: readings}
+"""
+    with site() as here:
+        status, output = validated(here, stages, code)
+    assert status == 2 and message in output
+
+
 def test_a_broken_driver_does_not_invalidate_the_configuration():
     stages = '  a: {from: "plugin:scale://127.0.0.1", fields: {kg: GROSS}, to: readings}\n'
     with site() as here:

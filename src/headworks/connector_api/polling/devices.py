@@ -3,14 +3,14 @@
 Validation and the running stage use the same functions, so they cannot disagree.
 """
 
-from collections.abc import Collection, Hashable, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from headworks.connector_api.declaration import FieldProblem
 from headworks.connector_api.lists.device_lists import Row, further, unpack
 from headworks.connector_api.polling.addresses import SERVER_COLUMNS, listed_server
-from headworks.connector_api.polling.connector import POLLER_OPTIONS
+from headworks.connector_api.polling.connector import POLLER_OPTIONS, write_problem
 from headworks.connector_api.polling.driver import Device, Driver
 from headworks.connector_api.polling.fields import PolledField, split_definition
 from headworks.connector_api.polling.option_columns import column_problems
@@ -65,6 +65,16 @@ def resolve_stage(
         return Resolution([PolledDevice(single_device(driver, address, name, options), fields, {})], problems)
     except Refused as error:
         return Resolution([], [FieldProblem("", error.message, error.hint), *problems])
+
+
+def writable_problems(driver: Driver[Any], spec: StageSpec, resolution: Resolution) -> Iterator[FieldProblem]:
+    """The entries of `writable` that the driver cannot write."""
+    fields = resolution.devices[0].fields if resolution.devices else {}
+    for name, limits in spec.writable.items():
+        if not driver.can_write:
+            yield FieldProblem(name, CANNOT_WRITE, "remove `writable`")
+        elif name in fields and (problem := write_problem(fields[name], limits.values)):
+            yield FieldProblem(name, f"cannot write `{name}`: {problem.message}", problem.hint)
 
 
 def parse_options(

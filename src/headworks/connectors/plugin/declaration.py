@@ -59,6 +59,6 @@ SOURCES = (
     _SOURCE._replace(
         hosts=hosts_format("plugin:DRIVER://*"),
         driver_plugin=driver_name,
-        check_write=lambda _address, _definition, _values: None,  # only the driver knows
+        check_write=lambda _address, _definition, _values: None,  # left to the driver, like its options
     ),
 )
