@@ -86,11 +86,11 @@ class OpcUaSource(BackgroundSource):
             await self._subscription.run()
 
     async def perform_write(self, attempt: WriteAttempt) -> None:
-        request = attempt.request
-        node_ids = {variable.name: variable.node_id for variable in self._subscription.variables}
-        node_id = node_ids.get(request.field) or node_ids.get(f"{request.device}.{request.field}")
+        """The field is the full name of a variable, so the request's device is not needed."""
+        name = attempt.request.field
+        node_id = next((variable.node_id for variable in self._subscription.variables if variable.name == name), None)
         if node_id is None:
-            raise WriteRefused(f"the stage reads no variable `{request.field}`")
+            raise WriteRefused(f"the stage reads no variable `{name}`")
         async with attempt.turn(self._write_turn):
             if (session := self._subscription.connected_session) is None:
                 raise WriteRefused(f"the stage is not connected to {self.address.shown}")
