@@ -25,12 +25,12 @@ from headworks.stage.route import Route
 from headworks.stage.run_context import current_run
 from headworks.stage.signals.feed import DeviceFeed
 from headworks.stage.signals.topic_tail import edge_offsets
-from headworks.stage.signals.writes import accept_writes
 from headworks.stage.tick.tick import Tick
 from headworks.stage.transforms.transform import Result, Transform, Unchanged
 from headworks.streams.client.interface import END
 from headworks.streams.log.record_batch import Record
 lazy from headworks.stage.signals.background_source import BackgroundSource
+lazy from headworks.stage.signals.writes import accept_writes
 
 MARK_S, IDLE_MARK_S = 10.0, 300.0  # between the marks of a stage that writes, and of one that does not
 BLOCKED_S = 20.0  # a longer step keeps changes from the device table, as when the broker of the topic is frozen
