@@ -20,6 +20,7 @@ import msgspec
 from headworks.foundation.addresses import strip_credentials
 from headworks.model.alarms.rules import Alarms, RuleSpec
 from headworks.model.restarts import IN_PLACE
+from headworks.model.signals.writes import WritableField
 from headworks.model.stage.record_counts import RecordCounts
 
 Start = Literal["oldest", "newest"]
@@ -114,6 +115,8 @@ class StageSpec(msgspec.Struct, frozen=True):
     dated_rows: Annotated[str, IN_PLACE] = ""
     # the file has `start: oldest`; see `system/requests/old_records.py`
     is_start_explicit: Annotated[bool, IN_PLACE] = False
+    # by field; the system process enforces it
+    writable: Annotated[dict[str, WritableField], IN_PLACE] = {}
 
     @property
     def addresses(self) -> tuple[str, ...]:
