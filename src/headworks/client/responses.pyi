@@ -334,6 +334,7 @@ class Device(TypedDict):
     last_readings: list[DeviceReading]
     silenced_by: str
     silenced_until_at: float | None
+    writable: dict[str, WritableField]
 
 class DeviceGroup(TypedDict):
     keys: list[str]
@@ -1416,3 +1417,27 @@ Why = TypedDict(
         "unreachable": NotRequired[list[Unreachable]],
     },
 )
+
+class WritableField(TypedDict):
+    min: int | float | None
+    max: int | float | None
+    values: list[bool | int | float | str]
+    confirm: bool
+    per_day: int
+
+class WriteResponse(TypedDict):
+    id: str
+    at: float
+    by: str
+    device: str
+    field: str
+    value: bool | int | float | str
+    outcome: str
+    reason: str
+    before: bool | int | float | str | None
+    after: bool | int | float | str | None
+    unit: str
+    note: str
+    stage: str
+    node: str
+    schema: str

@@ -113,6 +113,8 @@ class Connector(NamedTuple):
     writing_options: tuple[str, ...] = ()  # those of a target that affect how it is written, but not its identity
     # the fields of a record that the device view omits, given all of them and the record's quality
     hidden_fields: Callable[[Mapping[str, object], str], Collection[str]] = lambda _fields, _quality: ()
+    # the name in `fields` or `tags` of a reading, given its key and field and all those names; empty if it has none
+    declared_field: Callable[[Address, str, str, Collection[str]], str] = lambda _address, _key, field, _names: field
     variant: tuple[str, Connector] | None = None  # an option, and the connector for addresses that have it
 
     def for_address(self, address: Address) -> Connector:

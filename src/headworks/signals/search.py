@@ -18,6 +18,7 @@ from headworks.model.label_selectors import fits_labels
 from headworks.model.search import Search, fold, searchable
 from headworks.model.signals.devices import STATES, DeviceState, Labels
 from headworks.model.signals.validity import Quality, SignalKind
+from headworks.model.signals.writes import WritableField
 from headworks.signals.index import DeviceIndex, label_values, natural
 from headworks.signals.readings import READINGS_MAX, DeviceReading, readings_of
 from headworks.signals.states import StageDevices, reading_state
@@ -63,6 +64,7 @@ class Device(msgspec.Struct, frozen=True):
     last_readings: list[DeviceReading] = []
     silenced_by: str = ""
     silenced_until_at: float | None = None
+    writable: dict[str, WritableField] = {}
 
 
 class DeviceFilter(NamedTuple):
@@ -344,6 +346,7 @@ def _device(table: DeviceTable, name: str, index: DeviceIndex, stored_key: str, 
         labels=dict(index.labels[stored_key]),
         shared_topic=table.shared_topic(stage.header.topic),
         kind=timing.kind,
+        writable=stage.settings.writable_among(stored_key, readings),
         doubt=stage.doubt(stored_key, now_s) if health.state == "good" else "",
         gateway=fault.gateway if (fault := stage.status.faults.get(stored_key)) and not outage else "",
         last_readings=_last_readings(index, stored_key) if health.state == "disconnected" else [],

@@ -19,6 +19,7 @@ from typing import Any
 import click
 
 from headworks.cli.broken_pipe import until_output_closes
+from headworks.cli.commands.values_write import write_field
 from headworks.cli.context import CliContext, format_response, print_lines
 from headworks.cli.declaration import declare
 from headworks.cli.options import ValueCommand, output_options, search_option
@@ -50,7 +51,10 @@ _DECIMAL_COMMA = re.compile(r"[+-]?\d+,\d+", re.ASCII)
 
 @click.group()
 def values() -> None:
-    """List devices, and show or set live values."""
+    """List devices and write to them, and show or set live values."""
+
+
+values.add_command(write_field)
 
 
 @declare(role="viewer", recorded=None)

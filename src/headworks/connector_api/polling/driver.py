@@ -8,13 +8,14 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Any, ClassVar, Protocol
 lazy import socket
 
 from headworks.errors import Refused, Unavailable
-lazy from headworks.native.tcp import limit_unacknowledged, reset_on_close
+from headworks.native.tcp import limit_unacknowledged, reset_on_close
+lazy from headworks.native.clocks import time_since_boot_s
 
 Value = bool | int | float | Decimal | str
 TOO_LATE = "the value could not be sent in time"
@@ -83,16 +84,21 @@ class Device:
     timeout_s: float  # longer than configured while a gateway may be busy with another device
 
 
+def _suspended_s() -> float:
+    return time_since_boot_s() - time.monotonic()
+
+
 @dataclass(frozen=True)
 class Deadline:
     """The time of `time.monotonic()` after which a write must not leave this machine."""
 
     at: float
+    _suspended_before_s: float = field(default_factory=_suspended_s, init=False, repr=False, compare=False)
 
     @property
     def remaining_s(self) -> float:
-        """Negative once the deadline has passed."""
-        return self.at - time.monotonic()
+        """Negative once the deadline has passed. A suspend counts, although it stops the monotonic clock."""
+        return self.at + self._suspended_before_s - time_since_boot_s()
 
     def check(self) -> None:
         """Raise WriteRefused if the deadline has passed. Call it right before sending, with no wait in between."""

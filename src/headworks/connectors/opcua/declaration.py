@@ -92,6 +92,13 @@ def _check_fields(address: Address, fields: Mapping[str, str]) -> Iterator[Field
             yield FieldProblem(name, f"`{first}` has the same node id", "list each variable once")
 
 
+def _declared_field(address: Address, key: str, field: str, names: Collection[str]) -> str:
+    """A change has its variable as the key. In a sampled row, a variable loses the prefix of its device."""
+    if "sample" not in address.options:
+        return key if field in ("value", "text") else ""
+    return f"{key}.{field}" if f"{key}.{field}" in names else field
+
+
 def _hidden_fields(fields: Mapping[str, object], quality: str) -> Collection[str]:
     """A change has either a `value` or a `text`, and its `status` matters only if it is not good."""
     if not fields.keys() >= {"value", "text", "status"}:
@@ -138,6 +145,7 @@ SOURCE = Connector(
     check_fields=_check_fields,
     check_write=lambda _address, _definition, _values: None,  # only the server knows
     hidden_fields=_hidden_fields,
+    declared_field=_declared_field,
     tags=TAGS,
     preview="headworks.connectors.opcua.runtime.source:preview",
     discover="headworks.connectors.opcua.runtime.discovery:discover",

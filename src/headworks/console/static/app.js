@@ -23,7 +23,7 @@ const SLOW_MS = 500; // before a loading indicator appears
 const NODES_MAX = 5; // named in a banner
 const ICON_COUNT_MAX = 99;
 const NOT_LIVE = "A reverse proxy must forward WebSockets, and `console: {url: …}` must be set to this address. ";
-const PLANT_ROLES = ["viewer", "responder"]; // their menu shows the engineering pages on request
+const PLANT_ROLES = ["viewer", "responder", "controller"]; // their menu shows the engineering pages on request
 let view = null;
 let platform = "Headworks";
 

@@ -8,6 +8,7 @@ import { labelList, stateBadge } from "../device_state.js";
 import { age, count, h, head, linkTo, many, marked, measured, nothing, pager, searchField, short, span, time } from "../parts.js";
 import { silence } from "../silence_dialog.js";
 import { trendsLink } from "../trends/state.js";
+import { changeButton } from "../write_field.js";
 
 const DEVICES = 30;
 const READINGS = 8; // per device, until it is expanded
@@ -19,7 +20,7 @@ const signalOf = ({ topic, shared_topic, key, node }, field) => ({ topic: (node 
 function readingOf(device, { field, value, unit, at, state }, alarms) {
   const shown = measured(value, unit), alarm = alarms.find(({ reading }) => reading.field === field);
   return h("div", { class: state === "good" ? alarm?.severity : "outdated" }, h("dt", {}, field), h("dd", { class: value?.length > WORD_CHARS && "long" }, h("a", { href: trendsLink([signalOf(device, field)]), title: `Trend of ${field}` }, shown),
-    state !== "good" && (state === "bad" || state !== device.state) && stateBadge(state), device.at - at > LAGGING_S && h("small", {}, age(at))));
+    state !== "good" && (state === "bad" || state !== device.state) && stateBadge(state), device.at - at > LAGGING_S && h("small", {}, age(at)), changeButton(device, { field, value, unit, state })));
 }
 
 function failureOf({ reason, doubt, since_at, gateway }, alert) {

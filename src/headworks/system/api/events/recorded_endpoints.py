@@ -70,6 +70,7 @@ DESCRIPTIONS = {
     "POST /v1/views": Description("view save", "name"),
     "POST /v1/views/{id}": Description("view save", "name"),
     "POST /v1/views/{id}/remove": Description("view rm"),
+    "POST /v1/writes": Description("values write", "device", "field value"),
 }
 NOT_RECORDED = frozenset({
     # These only read, or start a helper process on demand.

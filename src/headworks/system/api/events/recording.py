@@ -36,6 +36,7 @@ from headworks.system.processes.actual_topics import actual_topics
 REQUEST_OPTIONS = ("again", "at", "first", "last", "reason", "until", "force")  # other `args` may hold data
 Route = Callable[[Http], Awaitable[Response]]
 _current: ContextVar[ChangeRecord] = ContextVar("change")
+_current_call: ContextVar[_Call] = ContextVar("call")
 
 
 def is_recorded(declared: Endpoint) -> bool:
@@ -101,6 +102,12 @@ def attach_plan(settings: list[SettingChange]) -> None:
         record.plan = settings
 
 
+async def take_over_change() -> ChangeRecord:
+    """Return the record of the change in progress, which the handler must now store itself."""
+    await _current_call.get().stand_down()
+    return _current.get()
+
+
 def attribute(record: ChangeRecord, origin: Origin) -> None:
     """Name the unit or person behind a shared account, which the record then keeps as `account`."""
     name = f"{UNIT}{instance_of(origin.run)}" if origin.run else origin.user
@@ -125,6 +132,7 @@ class _Call:
         name = f"{declared.method} {declared.path}"
         self._description = DESCRIPTIONS.get(name, Description(name))
         self._pending = PendingChange(Path(context.home))
+        self._is_taken_over = False
         self._body = bytearray()
         self._fields: dict[str, msgspec.Raw] = {}
         self._grant = grant_of(http)
@@ -141,13 +149,14 @@ class _Call:
             return await route(self._http)
         self._describe()
         token = _current.set(record)
+        _current_call.set(self)
         try:
             if self._declared.body in (None, bytes):
                 await self._begin()
                 response = await route(self._http)
             else:
                 response = await route(Http(self._http.scope, self._receive))
-            if self._conclude(response):
+            if not self._is_taken_over and self._conclude(response):
                 await self._changes.add(record)
             await asyncio.to_thread(self._pending.discard)
             return response
@@ -155,6 +164,11 @@ class _Call:
             _current.reset(token)
             self._changes.in_progress = [other for other in self._changes.in_progress if other is not record]
             self._pending.unlock()
+
+    async def stand_down(self) -> None:
+        """See `take_over_change`."""
+        self._is_taken_over = True
+        await asyncio.to_thread(self._pending.discard)
 
     async def _receive(self) -> Any:
         message = await self._http.receive()

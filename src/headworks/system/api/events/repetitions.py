@@ -78,8 +78,8 @@ def at_most_once(context: ApiContext, declared: Endpoint, route: Route) -> Route
 async def _refuse_if_recorded(context: ApiContext, caller: str, key: str) -> None:
     await context.changes.collect()  # includes the changes during which the previous process died
     for record in context.changes.recent:
-        if record.key != key or caller not in (record.by, record.account):
-            continue
+        if record.key != key or caller not in (record.by, record.account) or record.write:
+            continue  # the handler of a write returns its stored outcome
         if record.outcome in SUCCESSES:
             raise Conflict("cannot repeat this request: it was already carried out", code="already_done")
         if record.outcome == "interrupted":
