@@ -36,12 +36,16 @@ def lint(root: Path, *options: str) -> str:
 
 
 def type_errors(root: Path) -> list[str]:
-    """Return the diagnostics outside exempt files, including errors of tsc itself."""
+    """Return the diagnostics outside exempt files, undefined names in any file, and errors of tsc itself."""
     done = subprocess.run([tool("tsc"), "--pretty", "false"], cwd=root, capture_output=True, text=True, check=False)
     diagnostics = re.findall(r"^\S.*(?:\n .*)*", done.stdout + done.stderr, re.MULTILINE)
     assert diagnostics or not done.returncode, f"tsc exited with status {done.returncode}"
     exempt = tuple(f"{file}(" for file in exempt_files(root))
-    return [diagnostic for diagnostic in diagnostics if not diagnostic.startswith(exempt)]
+    return [
+        diagnostic
+        for diagnostic in diagnostics
+        if not diagnostic.startswith(exempt) or "Cannot find name" in diagnostic
+    ]
 
 
 if __name__ == "__main__":

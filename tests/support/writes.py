@@ -16,12 +16,14 @@ stages:
       setpoint: holding {SETPOINT} int16 * 0.1
       flow: holding 11 int16
       speed: holding 12 int16
+      freezer: holding 13 int16 * 0.1
       clamped: holding {CLAMPS} int16
       silent: holding {LOSES_RESPONSE} int16
     units: {{setpoint: °C}}
     writable:
       setpoint: {{min: 72, max: 78}}
       speed: {{values: [1, 2], per_day: 2}}
+      freezer: {{min: -30, max: -0.5}}
       clamped: {{min: 0, max: 200}}
       silent: {{min: 0, max: 200}}
     to: readings

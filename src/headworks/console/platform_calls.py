@@ -111,7 +111,8 @@ async def change(client: Client, http: Request, visitor: Visitor) -> Response:
             )
     except Unavailable as error:
         if "unsent" not in error.detail:
-            error.code = "no_answer"  # the change may have been made
+            error.code = "no_answer"
+            error.hint = f"the change may have been made; repeat the request only with the same {REQUEST_KEY_HEADER}"
         raise
     return Response(result, 202 if status == OK else status, media_type="application/json")
 

@@ -1,11 +1,32 @@
 """Decides whether a value may be written to a field. Pure.
 
-Each function returns the reason for a refusal, or an empty string. Read next: `write_access.py`.
+A check returns the reason for a refusal, or an empty string. Read next: `write_access.py`.
 """
 
+import re
 from decimal import Decimal, InvalidOperation
 
+from headworks.errors import Refused
 from headworks.model.signals.writes import FieldValue, WritableField, value_text
+
+_INTEGER = re.compile(r"[+-]?\d{1,20}", re.ASCII)
+_NUMBER = re.compile(r"[+-]?(?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d+)?", re.ASCII)
+_FLAGS = {"true": True, "false": False}
+
+
+def typed_value(value: FieldValue, *, is_string: bool) -> FieldValue:
+    """Interpret a value as it was typed. Only the field shows whether `1.10` is a string. Raises Refused."""
+    if is_string or not isinstance(value, str):
+        return value
+    if _INTEGER.fullmatch(value):
+        return int(value)
+    if _NUMBER.fullmatch(value):
+        if reason := rounding_refusal(value, float(value)):
+            raise Refused(reason)
+        return float(value)
+    if _NUMBER.fullmatch(value.replace(",", ".")):
+        raise Refused(f"{value} is ambiguous; write a decimal point, and no other separator")
+    return _FLAGS.get(value.lower(), value)
 
 
 def value_refusal(limits: WritableField, value: FieldValue) -> str:

@@ -98,7 +98,7 @@ OF_APPS = {
 }  # test_console_versions.py
 OF_EPISODES = {"Add note …"}  # test_console_alarm_night.py
 OF_SHIFTS = {"Silence …", "End silence", "Retire …", "Redrive", "Sample"}  # test_console_shift.py
-OF_OTHER_PAGES = {"Discard", "Add a person …", "Login link"}  # test_console_action_faults.py
+OF_OTHER_PAGES = {"Discard", "Add a person …", "Login link", "Change"}  # see test_console_action_faults.py
 DAILY = {"restart", "backfill", "Acknowledge", "Reset offsets", "Pause all"}  # the others are tried each night
 
 

@@ -82,11 +82,12 @@ def test_a_write_is_confirmed_audited_and_marked(plant: Plant) -> None:
         ("pasteur setpoint 78.1", 2, "permits only 72 to 78", []),
         ("pasteur setpoint 74.55", 2, "refused: ", []),
         ("pasteur setpoint 74.500000000000000001", 2, "would be rounded", []),
-        ("pasteur setpoint 74,5", 2, "permits only", []),
+        ("pasteur setpoint 74,5", 2, "decimal point", []),
         ("pasteur setpoint 74 --expect 1", 2, "instead of 1", []),
-        ("pasteur flow 1", 2, "`writable`", []),
+        ("pasteur flow 1", 2, "`writable`, only clamped", []),
         ("oven setpoint 74", 2, "no such device", []),
         ("pasteur@edge setpoint 74", 2, "node named edge", []),
+        ("pasteur freezer -18.5", 0, "confirmed: ", [65536 - 185]),
         ("pasteur clamped 150", 3, "accepted: ", [150]),
         ("pasteur silent 7", 124, "unknown: ", [7]),
     ],
@@ -200,3 +201,13 @@ def test_opc_ua_variables_are_addressed_as_their_readings(tmp_path) -> None:
         wait_for(lambda: client.write("rows", "speed", 6, expect=5)["outcome"] == "confirmed")
         assert client.write("run", "value", 1)["outcome"] == client.write("run", "speed", 1)["outcome"] == "refused"
         assert [json.loads(line)[2] for line in (tmp_path / "writes.log").read_text().splitlines()] == [5, 6]
+
+
+@pytest.mark.slow
+def test_a_slowly_polled_reading_follows_a_write() -> None:
+    with libmodbus_server(holding={SETPOINT: 730}) as device, site() as here:
+        here.up(stage_on(device.port).replace("/1\n", "/1?every=1h\n"))
+        wait_until_writable(here)
+        for value in ("74.5", "75.5"):
+            here.hw("values", "write", "pasteur", "setpoint", value).good()
+            wait_for(lambda value=value: f"setpoint {value}" in here.hw("values", "devices").out, "the reading")

@@ -94,3 +94,10 @@ def test_a_provisioned_broker_is_checked_too(monkeypatch: pytest.MonkeyPatch, tm
         spec = load(tmp_path).spec
         with pytest.raises(Refused) if is_refused else nullcontext():
             check_old_records(tmp_path, spec, {}, spec.units)
+
+
+def test_max_age_in_the_query_of_a_url_is_refused(tmp_path: Path) -> None:
+    text = "version: 2\nplatform: p\ntopics: {power: {}}\nstages:\n  lamps: {from: power, to: 'http://erp/in?max_age=5s'}\n"
+    (tmp_path / "platform.yaml").write_text(text)
+    with pytest.raises(Refused, match="`max_age` is in the query"):
+        load(tmp_path)

@@ -3,7 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from headworks.cli.commands.values_write import exact_value
 from headworks.errors import Refused
 from headworks.model.changes import ChangeRecord
 from headworks.model.signals.writes import DeviceWrite, WritableField
@@ -11,7 +10,7 @@ from headworks.model.stage.specs import StageSpec
 from headworks.model.state import Now, Run
 from headworks.signals.writable_readings import WritableReadings
 from headworks.signals.write_access import app_refusal, confining_app, lateness_refusal
-from headworks.signals.write_limits import count_refusal, rounding_refusal, value_refusal
+from headworks.signals.write_limits import count_refusal, rounding_refusal, typed_value, value_refusal
 from headworks.system.changes.recorder import _routine_kind
 
 RUN = Run("shop/setback#3", 3, "cron", "", 1, intended_at=10.0)
@@ -45,14 +44,6 @@ def test_a_number_must_keep_all_its_digits():
         assert rounding_refusal(text, value) == ""
     for text in ("0.10000000000000000001", "9007199254740993.0", "1e-999", f"1e-{'9' * 30}"):
         assert "would be rounded" in rounding_refusal(text, float(text))
-
-
-def test_typed_values_keep_their_type():
-    typed = ("5", "-.5", "5.", "true", "release", '"12"', "nan")
-    assert [repr(exact_value(text)) for text in typed] == ["5", "-0.5", "5.0", "True", "'release'", "'12'", "'nan'"]
-    for text in ("null", ".10000000000000000001"):
-        with pytest.raises(Refused):
-            exact_value(text)
 
 
 def test_a_run_may_start_up_to_a_minute_late_and_take_any_time():
@@ -94,3 +85,22 @@ def test_only_refused_writes_can_be_dropped_as_routine():
         for outcome in ("done", "accepted", "interrupted", "refused")
     ]
     assert [_routine_kind(record) is not None for record in records] == [False, False, False, True]
+
+
+@pytest.mark.parametrize(
+    ("typed", "is_string", "value"),
+    [
+        ("74.50", False, 74.5), ("-18", False, -18), (".5", False, 0.5), ("7.45e1", False, 74.5), ("True", False, True),
+        ("false", False, False), ("release", False, "release"), (1.5, False, 1.5), ("1.10", True, "1.10"),
+        ("true", True, "true"),
+    ],
+)  # fmt: skip
+def test_a_typed_value_gets_the_type_of_its_field(typed, is_string, value):
+    result = typed_value(typed, is_string=is_string)
+    assert (result, type(result)) == (value, type(value))
+
+
+@pytest.mark.parametrize(("typed", "cause"), [("74,5", "decimal point"), ("74.500000000000000001", "rounded")])
+def test_an_ambiguous_or_inexact_number_is_refused(typed, cause):
+    with pytest.raises(Refused, match=cause):
+        typed_value(typed, is_string=False)

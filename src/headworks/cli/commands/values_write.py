@@ -1,23 +1,18 @@
 """`hw values write`: writes one field of a device. Its exit status is the outcome."""
 
-import re
-
 import click
 
 from headworks.cli.context import CliContext
 from headworks.cli.declaration import declare
 from headworks.cli.options import ValueCommand, output_options
-from headworks.cli.text import Display, scalar
+from headworks.cli.text import Display
 from headworks.client.responses import WriteResponse
-from headworks.errors import Refused
 from headworks.exit_codes import Exit
 from headworks.foundation.control_characters import strip_controls
 from headworks.names import on_node, split_node
-lazy from headworks.model.signals.writes import FieldValue, value_text
-lazy from headworks.signals.write_limits import rounding_refusal
+lazy from headworks.model.signals.writes import value_text
 
 EXIT_STATUSES = {"confirmed": Exit.OK, "refused": Exit.USAGE, "accepted": Exit.UNMET, "unknown": Exit.TIMEOUT}
-_DECIMAL = re.compile(r"[+-]?(?:\d+\.\d*|\.\d+)", re.ASCII)
 
 
 @declare(role="controller", recorded="by_api")
@@ -39,21 +34,10 @@ def write_field(
     2 if the write was refused, 3 if the device accepted it without confirmation, and 124 if the outcome is unknown.
     """
     name, node = split_node(device)
-    expected = None if expect is None else exact_value(expect)
     client = cli.client(node=node or cli.node)
-    response = client.write(name, field, exact_value(value), expect=expected, note=note, stage=stage)
+    response = client.write(name, field, value, expect=expect, note=note, stage=stage)
     cli.show(response, _view)
     raise click.exceptions.Exit(EXIT_STATUSES[response["outcome"]])
-
-
-def exact_value(typed: str) -> FieldValue:
-    """Parse a number, `true`, `false` or a string. Raises Refused for a number that would be rounded."""
-    value = float(typed) if _DECIMAL.fullmatch(typed) else scalar(typed)
-    if value is None:
-        raise Refused("cannot use `null` as a value")
-    if reason := rounding_refusal(typed, value):
-        raise Refused(f"cannot use the value: {reason}")
-    return value
 
 
 def _view(write: WriteResponse, display: Display) -> list[str]:

@@ -154,6 +154,9 @@ def _validate_url(address: Address) -> Problem | None:
 
 def _validate_target(address: Address) -> Problem | None:
     options = address.options
+    if re.search("[?&]max_age=", address.resource) and "max_age" not in options:
+        hint = "options of a URL follow `#`, as in `#max_age=10s`; if the server needs it, write `max%5Fage`"
+        return Problem("`max_age` is in the query, where it would not keep old records from being sent", hint)
     if "format" not in options and (misplaced := options.keys() & _INFLUX_OPTIONS):
         return Problem(f"`{min(misplaced)}` requires `format=influx`", "add `&format=influx`")
     for first, second in combinations(("tags", "integers", "omit"), 2):

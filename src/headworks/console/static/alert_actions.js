@@ -4,6 +4,7 @@ import { act, button } from "./act.js";
 import { shellLine } from "./actions.js";
 import { get } from "./connection.js";
 import { age, h, many, short, time } from "./parts.js";
+import { escapeGlob } from "./trends/state.js";
 
 const NOTE_CHARS_MAX = 500;
 

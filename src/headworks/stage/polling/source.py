@@ -8,6 +8,7 @@ import asyncio
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 import msgspec
@@ -41,6 +42,7 @@ GATHER_S = 0.2  # the records of a round wait this long for slower lines
 LATE_S = 1.0  # between the batches of those lines
 THREADS_MAX = 32  # for name resolution, and for drivers with blocking libraries
 STALLED_S = 15.0
+PROMPT_S = 2.0  # a round that is due this soon shows the result of a write
 
 
 class _Output(NamedTuple):
@@ -80,12 +82,14 @@ class PolledSource(BackgroundSource):
         self._records: list[Record] = []
         self._values = ReadingColumns([], [], [], [])
         self._flush_timer: asyncio.TimerHandle | None = None
+        self._has_written = asyncio.Event()
 
     async def collect(self) -> None:
         _prepare_loop()
         schedule = self._schedule
         self._rounds_due.clear()
         self._next_round = None
+        self._has_written = asyncio.Event()
         self.connection = Connection(time.monotonic())
         self.count_restart_gap(schedule.every_s, len(self._states))
         try:
@@ -95,9 +99,23 @@ class PolledSource(BackgroundSource):
                     if self.is_in_tick:
                         schedule.approach_grid()
                     self._begin_round(tasks)
-                    await asyncio.sleep(schedule.due_at - time.monotonic())
+                    while await self._wait_for_write():
+                        self._begin_round(tasks)
         finally:
             await self._disconnect()
+
+    async def _wait_for_write(self) -> bool:
+        """Wait until the next round is due, or return True after a write, whose result needs an extra round."""
+        left_s = self._schedule.due_at - time.monotonic()
+        if left_s > PROMPT_S:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(left_s - PROMPT_S):
+                    await self._has_written.wait()
+                self._has_written.clear()
+                return True
+        await asyncio.sleep(self._schedule.due_at - time.monotonic())
+        self._has_written.clear()
+        return False
 
     async def perform_write(self, attempt: WriteAttempt) -> None:
         if not self._driver.can_write:
@@ -106,7 +124,10 @@ class PolledSource(BackgroundSource):
         for line in self._lines:
             for state in line.states:
                 if state.device.name == request.device and request.field in state.fields:
-                    await line.write(state, attempt)
+                    try:
+                        await line.write(state, attempt)
+                    finally:  # a refusal, too, may have found another value
+                        self._has_written.set()
                     return
         raise WriteRefused(f"the stage reads no field `{request.field}` from a device `{request.device}`")
 

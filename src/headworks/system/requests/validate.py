@@ -55,7 +55,7 @@ from headworks.system.requests.renamed_stages import check_renamed
 from headworks.system.runs.hooks.cgroup import check_enforceable
 
 SIGNAL = re.compile(r"(SIG)?[A-Z][A-Z0-9+]{1,9}|[1-9][0-9]?", re.ASCII)
-_MAY_BE_NEGATIVE = {"nice", "limits", "offset", "nth", "blackouts"}  # with their contents
+_MAY_BE_NEGATIVE = {"writable", "nice", "limits", "offset", "nth", "blackouts"}  # with their contents
 _MARKERS = {("device_interval_s", ONLY_CHANGES)}  # negative numbers that stand for a word of the configuration
 
 

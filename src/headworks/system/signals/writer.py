@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from headworks.config.known_secrets import KnownSecrets
 from headworks.errors import Conflict, Error, Refused
+from headworks.foundation.sizes import first_few
 from headworks.model.changes import ChangeRecord
 from headworks.model.signals.writes import (
     DAY_S,
@@ -29,7 +30,7 @@ from headworks.names import short
 from headworks.native.clocks import boot_id, time_since_boot_s
 from headworks.signals.search import Device, describe_device
 from headworks.signals.write_access import app_refusal
-from headworks.signals.write_limits import count_refusal, value_refusal
+from headworks.signals.write_limits import count_refusal, typed_value, value_refusal
 from headworks.system.changes.recorder import ChangeRecorder
 from headworks.system.changes.write_audit import WriteEntry, stored_writes
 from headworks.system.cluster.peers import Question, decode_response
@@ -104,6 +105,8 @@ class DeviceWriter:
                 return await self._forward(order, write, entry)
             device = self._find(order.request)
             write = _with_reading(write, device)
+            is_listed = write.value in device.writable[write.field].values
+            write = replace(write, value=typed_value(write.value, is_string=is_listed))
             return await self._send(order, write, entry, device)
         except Error as error:  # raised only before anything is sent
             return replace(write, outcome="refused", reason=error.message)
@@ -115,7 +118,8 @@ class DeviceWriter:
             return other.key == record.key and (other.account or other.by) == (record.account or record.by)
 
         for write in await stored_writes(self._changes, record.at - DAY_S, 1, is_same, record.key):
-            if (write.device, write.field, write.value) != (request.device, request.field, request.value):
+            is_same_value = request.value == write.value or typed_value(request.value, is_string=False) == write.value
+            if (write.device, write.field) != (request.device, request.field) or not is_same_value:
                 raise Conflict("cannot write: the request ID was already used for another write", code="key_reused")
             return write
         return None
@@ -133,9 +137,11 @@ class DeviceWriter:
         if not devices:
             hint = "; write DEVICE@NODE for a device of another node" if self._context.nodes.peers.managed else ""
             raise Refused(f"`hw values devices` lists no such device{hint}")
+        writable = sorted({field for device in devices for field in device.writable})
         devices = [device for device in devices if request.field in device.writable]
         if not devices:
-            raise Refused("the device has no such field under `writable`")
+            others = f", only {first_few(writable)}" if writable else ""
+            raise Refused(f"the device has no such field under `writable`{others}")
         if len(devices) > 1:
             stages = ", ".join(short(device.stage) for device in devices)
             raise Refused(f"several stages can write it; select one of {stages}")
@@ -150,9 +156,11 @@ class DeviceWriter:
         assert readings is not None
         field = readings.declared_name(write.device, write.field)
         _refuse_if(count_refusal(limits, await self._count_today(write, limits.per_day)))
+        expect = order.request.expect
+        if expect is not None:
+            expect = typed_value(expect, is_string=isinstance(write.before, str) or expect in limits.values)
         await entry.begin(write)
         _refuse_if(LATE if order.left_s <= 0 else "")
-        expect = order.request.expect
         message = StageWrite(write.id, write.device, field, write.value, expect, limits.confirm, order.deadline.at)
         return _with_result(write, await self._context.unit_data.writes.send(run, message))
 
