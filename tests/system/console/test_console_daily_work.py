@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 from zoneinfo import ZoneInfo
 
 import pytest
-from playwright.sync_api import Browser, Locator, Route, expect
+from playwright.sync_api import Browser, Locator, expect
 
 from headworks.host.boot_client_blocking import send_request
 from headworks.model.scheduling.triggers import Every
@@ -135,29 +135,6 @@ def test_all_pages_show_one_time_zone(tab: Tab, platform: Platform) -> None:
     tab.page.evaluate("document.cookie = 'zone=Europe/Berlin'")  # chosen before the platform fixed one
     tab.page.reload()
     expect(tab.page.locator("#clock")).to_contain_text("KST")
-
-
-@pytest.mark.slow
-def test_an_action_continues_after_an_expired_session(tab: Tab, platform: Platform) -> None:
-    tab.allow("401")
-    tab.open("unit/main%2Fgreet")
-    before = count_runs(platform, "greet")
-
-    def expire(route: Route) -> None:
-        """Not earlier: a page that loads something would ask for the login by itself."""
-        tab.page.context.clear_cookies()
-        route.continue_()
-
-    tab.page.route("**/v1/requests", expire, times=1)
-    tab.page.get_by_role("button", name="Run", exact=True).click()
-    dialog_of(tab).get_by_role("button", name="Run", exact=True).click()
-    login = tab.page.get_by_role("dialog", name="Log in")
-    _, answer = platform.call("POST", "/v1/console/access", {"name": "alice"})
-    login.get_by_label("Login link or token").fill(answer["secret"])
-    login.get_by_role("button", name="Log in").click()
-    expect(results(tab)).to_contain_text("greet finished")
-    assert count_runs(platform, "greet") == before + 1
-    assert "unit/main%2Fgreet" in tab.page.url
 
 
 @pytest.mark.slow

@@ -99,5 +99,6 @@ def test_a_provisioned_broker_is_checked_too(monkeypatch: pytest.MonkeyPatch, tm
 def test_max_age_in_the_query_of_a_url_is_refused(tmp_path: Path) -> None:
     text = "version: 2\nplatform: p\ntopics: {power: {}}\nstages:\n  lamps: {from: power, to: 'http://erp/in?max_age=5s'}\n"
     (tmp_path / "platform.yaml").write_text(text)
-    with pytest.raises(Refused, match="`max_age` is in the query"):
+    with pytest.raises(Refused) as raised:
         load(tmp_path)
+    assert "`max_age` is in the query" in str(raised.value.to_dict())
