@@ -11,7 +11,7 @@ from headworks.model.signals.writes import FieldValue, WritableField, value_text
 
 _INTEGER = re.compile(r"[+-]?\d{1,20}", re.ASCII)
 _NUMBER = re.compile(r"[+-]?(?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d+)?", re.ASCII)
-_FLAGS = {"true": True, "false": False}
+_FLAGS = {"true": True, "false": False, "on": True, "off": False}
 
 
 def typed_value(value: FieldValue, *, is_string: bool) -> FieldValue:
@@ -24,8 +24,8 @@ def typed_value(value: FieldValue, *, is_string: bool) -> FieldValue:
         if reason := rounding_refusal(value, float(value)):
             raise Refused(reason)
         return float(value)
-    if _NUMBER.fullmatch(value.replace(",", ".")):
-        raise Refused(f"{value} is ambiguous; write a decimal point, and no other separator")
+    if _NUMBER.match(value.replace("\N{MINUS SIGN}", "-")):
+        raise Refused("write the number with `-` and a decimal point, and without separators or a unit")
     return _FLAGS.get(value.lower(), value)
 
 

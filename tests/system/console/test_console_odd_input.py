@@ -23,6 +23,7 @@ def platform() -> Iterator[Platform]:
     with running_in_process() as platform:
         platform.apply(service("odd", ["sh", "-c", f"printf '{OUTPUT}' 0; exec sleep 1000"]))
         platform.until_found("main/odd", "ready")
+        platform.call("POST", "/v1/topics")  # an open page would get errors while the broker starts
         yield platform
 
 

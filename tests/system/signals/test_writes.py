@@ -99,6 +99,12 @@ def test_each_outcome_has_its_exit_status(plant: Plant, words: str, status: int,
     assert text in done.out + done.err
 
 
+def test_a_deadline_in_milliseconds_is_refused(plant: Plant) -> None:
+    here, device = plant
+    status, _ = post(here, json.dumps({**REQUEST, "value": 75, "not_after": time.time() * 1000}))
+    assert (status, written(device)) == (400, [])
+
+
 def test_only_controllers_and_administrators_may_write(plant: Plant) -> None:
     here, device = plant
     with pytest.raises(Denied):

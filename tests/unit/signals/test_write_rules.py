@@ -91,7 +91,7 @@ def test_only_refused_writes_can_be_dropped_as_routine():
     ("typed", "is_string", "value"),
     [
         ("74.50", False, 74.5), ("-18", False, -18), (".5", False, 0.5), ("7.45e1", False, 74.5), ("True", False, True),
-        ("false", False, False), ("release", False, "release"), (1.5, False, 1.5), ("1.10", True, "1.10"),
+        ("Off", False, False), ("release", False, "release"), (1.5, False, 1.5), ("1.10", True, "1.10"),
         ("true", True, "true"),
     ],
 )  # fmt: skip
@@ -100,7 +100,10 @@ def test_a_typed_value_gets_the_type_of_its_field(typed, is_string, value):
     assert (result, type(result)) == (value, type(value))
 
 
-@pytest.mark.parametrize(("typed", "cause"), [("74,5", "decimal point"), ("74.500000000000000001", "rounded")])
+@pytest.mark.parametrize(
+    ("typed", "cause"),
+    [("74,5", "decimal point"), ("22°C", "unit"), ("\N{MINUS SIGN}21", "`-`"), ("74.500000000000000001", "rounded")],
+)
 def test_an_ambiguous_or_inexact_number_is_refused(typed, cause):
     with pytest.raises(Refused, match=cause):
         typed_value(typed, is_string=False)

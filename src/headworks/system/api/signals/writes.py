@@ -91,6 +91,8 @@ def _exact_request(body: bytes) -> WriteRequest:
     for name, value in (("value", request.value), ("expect", request.expect)):
         if name in texts and (reason := rounding_refusal(bytes(texts[name]).decode(), value)):
             raise Refused(f"cannot use `{name}`: {reason}", code="bad_body")
+    if request.not_after is not None and request.not_after > time.time() + DAY_S:
+        raise Refused("cannot use `not_after`: it must be a Unix time in seconds, within a day", code="bad_body")
     return request
 
 
