@@ -86,6 +86,8 @@ def test_each_failed_device_is_reported_acknowledged_and_silenced_on_its_own() -
         assert open_alerts(here)[f"{PUMP}0"]["taken_by"]
         wait_for(lambda: f"{PUMP}1" not in open_alerts(here))
         assert Client(here.home).call("GET", "/v1/devices?key=pump-0")["devices"][0]["last_readings"]
+        lasting = Client(here.home).call("POST", "/v1/retirements", {"key": "pump-0"})
+        assert not lasting["alerts"] and "pumps keeps reporting the failure of pump-0" in lasting["warnings"][0]
         retired = Client(here.home).call("POST", "/v1/retirements", {"key": "pump-4", "last_at": polled["at"]})
         assert retired["warnings"] == ["pump-4 has sent a record in the meantime, and returns with its next one"]
         assert "acknowledged by" in here.hw("alert", "ack", "pump-1").good().out, "it has ended unacknowledged"

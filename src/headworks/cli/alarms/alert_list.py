@@ -181,7 +181,7 @@ def print_history_csv(table: AlertTable) -> None:
 
 def retired_view(response: RetiredDevice, display: Display) -> list[str]:
     """Render `hw.retirement/1`."""
-    outcome = f"resolves {', '.join(response['alerts'])}" if response["alerts"] else "has no open alert on this node"
+    outcome = f"resolves {', '.join(response['alerts'])}" if response["alerts"] else "resolves no alert on this node"
     text = f"retired {strip_controls(response['key'])}, which {outcome}"
     warnings = [f"warning: {strip_controls(warning)}" for warning in response["warnings"]]
     return [text, *warnings, *_unreachable(response["unreachable"], is_change=True)]

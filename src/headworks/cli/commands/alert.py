@@ -298,7 +298,7 @@ def retire(cli: CliContext, key: str, note: str) -> None:
     """Remove a device from all rules and from the live values.
 
     KEY is the key of its records, or the value of a rule's `by`. Its alerts are resolved, and its data stays in topics
-    and tables. The device returns with its next record.
+    and tables. The device returns with its next valid reading.
     """
     response = cli.client().fetch(RetiredDevice, "POST", "/v1/retirements", {"key": key, "note": note})
     cli.show(response, retired_view, lambda response: [response["key"]])

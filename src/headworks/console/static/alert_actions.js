@@ -65,7 +65,7 @@ export function addNote(episodeId, done) {
 
 export function retire(key, done) {
   const line = shellLine(["hw", "alert", "retire", key]);
-  const text = "Its alarms end, and it leaves the device list until it sends again. Its history is kept.";
+  const text = "Its alarms end, and it leaves the device list until it sends a valid reading. A polled device stays listed as failed until it is deleted from its stage. Its history is kept.";
   const preview = { load: async () => {
     const { devices } = await get(`v1/devices?${new URLSearchParams({ key: escapeGlob(key) })}`);
     const value = Math.max(0, ...devices.map(({ at }) => at)), failed = devices.find(({ reason }) => reason);

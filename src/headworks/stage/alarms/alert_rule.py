@@ -64,6 +64,7 @@ from headworks.stage.alarms.labelled_keys import LabelledKeys
 from headworks.stage.alarms.late_runs import GRACE_S, HeldVerdict, LateRun, is_resent
 from headworks.stage.alarms.measurements import Measurements
 from headworks.stage.alarms.other_keys import with_latest, without_latest
+from headworks.stage.alarms.retired_keys import keys_to_retire
 from headworks.stage.alarms.rule_hours import OFF_HOURS, RuleHours, Span
 from headworks.stage.alarms.rule_store import store_for, subject_settings
 from headworks.stage.alarms.silent_keys import silent_subjects
@@ -168,18 +169,11 @@ class AlertRule:
         self._listed_at.clear()
 
     def retire(self, retired_at: Mapping[str, float]) -> list[Record]:
-        """Forget devices, given by their keys or as alarms display them, unless they have reported since."""
-        subjects = [key for key in self.store.entries if key.startswith(_KEY)] if retired_at else []
-        names = [(_KEY + name.encode(), name) for name in retired_at]
-        names += [(key, name) for key in subjects if (name := key_text(key[1:])) in retired_at]
-        keys = {key for key, name in names if self._last_arrival(key) <= retired_at[name]}
-        return [transition for key in sorted(keys) for transition in self._forget(key)]
-
-    def _last_arrival(self, key: bytes) -> float:
-        """After a restart, only timestamps are known, and a device's clock may be ahead."""
-        since_ms = _decode(stored).since_ms if (stored := self.store.entries.get(key)) else 0
-        newest_ms = max(since_ms, self._times.newest_ms(key))
-        return self._arrived_at.get(key, min(newest_ms / 1000, self._started_at))
+        """Forget devices until their next valid reading, unless they have sent one since."""
+        keys = keys_to_retire(retired_at, self.store.entries, self._arrived_at, self._times, self._started_at)
+        if self._spec.when and (known := [key for key in keys if key in self.store.entries]):
+            self.timers.retired = [*self.timers.retired, *known][-DETAILED_MAX:]
+        return [transition for key in keys for transition in self._forget(key)]
 
     def reset(self, *, is_rewound: bool) -> None:
         """Discard the stored state. If only `key` has changed, the keys that still match keep theirs."""
@@ -404,7 +398,7 @@ class AlertRule:
         subjects = verdicts.subjects
         notable = {subjects.keys[number] for number in verdicts.indexes(UNEVALUATED, *VIOLATING)} | subjects.disordered
         notable |= (self.store.entries.keys() - self._recovered) | self.held.irregular(verdicts, batch)
-        notable.update([_KEY + key for key in chain(self._late_keys, self._clocks_set_back)])
+        notable.update([_KEY + key for key in chain(self._late_keys, self._clocks_set_back)], self.timers.retired)
         notable.update(subjects.keys[number] for number in batch.retained)
         if timed := timed_records(batch, subjects, verdicts.mask(*DECISIVE)):
             notable.update(self._times.late_keys(timed))
@@ -432,7 +426,13 @@ class AlertRule:
     def _apply_evaluated(self, key: bytes, record: Record, verdict: Verdict) -> list[Record] | Outcome:
         verdict = self._measurements.screened(record, verdict)
         subject = _decode(stored) if (stored := self.store.entries.get(key)) else None
-        if subject is not None or verdict.violates or not self._spec.when:
+        if subject is None and key in self.timers.retired:
+            if not self._measurements.invalid.is_reading(record, verdict):
+                return []
+            self.timers.retired.remove(key)
+            self._save_timers(is_urgent=True)
+        is_tracked = subject is not None or verdict.violates
+        if not self._spec.when or (is_tracked and self._measurements.invalid.is_reading(record, verdict)):
             self._arrived_at[key] = time.time() if self.is_current else min(time.time(), order_ms(record) / 1000)
         if not self._spec.when:
             return self._record_arrival(key, subject, record)

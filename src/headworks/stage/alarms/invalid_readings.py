@@ -10,7 +10,7 @@ from typing import Any
 from headworks.model.alarms.rules import RuleSpec
 from headworks.model.alarms.thresholds import fields_in
 from headworks.model.signals.device_values import NUMERIC
-from headworks.model.signals.validity import QUALITY, is_outage_marker
+from headworks.model.signals.validity import NON_SIGNALS, QUALITY, is_outage_marker
 from headworks.records.doubtful_readings import rating_of, with_quality_field, without_missing
 from headworks.records.sql.predicates import Comparison, bare_field
 from headworks.records.sql.rows import plain_value
@@ -18,6 +18,7 @@ from headworks.records.sql.statements import ALONE
 from headworks.records.typed_records import decode_fields, encode_exact
 from headworks.signals.readings import is_word, quality_of
 from headworks.stage.alarms.alarm_text import field_of, number_of
+from headworks.stage.alarms.verdicts import Verdict
 from headworks.streams.log.record_batch import Record
 
 
@@ -60,6 +61,12 @@ class InvalidReadings:
             return False
         rating = rating_of(record)
         return rating.quality != "good" or not (rating.uncertain - rating.invalid).isdisjoint(self._fields)
+
+    def is_reading(self, record: Record, verdict: Verdict) -> bool:
+        """Whether a record has a valid value for the rule. A failed poll has none, even if it violates the rule."""
+        rating = rating_of(record)
+        has_failed = bool(rating.invalid) and self._fields - NON_SIGNALS <= rating.invalid
+        return verdict != (None, None) and rating.quality != "bad" and not has_failed
 
     def is_void(self, record: Record) -> bool:
         """Whether the rule reads a value of a bad record. Its nulls remain, for rules such as `level is null`."""

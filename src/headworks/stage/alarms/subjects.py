@@ -65,3 +65,4 @@ class Timers(msgspec.Struct, array_like=True):
     judged: str = ""  # the digest of the settings with which the rule has judged the current values
     complete: str = ""  # that of the settings whose fields have all occurred in records
     unused: dict[bytes, list[str]] = {}  # stored entries have this position
+    retired: list[bytes] = []  # subjects that count again from their next valid reading

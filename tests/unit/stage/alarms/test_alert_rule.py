@@ -6,6 +6,7 @@ import time
 import pytest
 
 from headworks.model.alarms.rules import ALARMS_MAX, RuleSpec
+from headworks.records.doubtful_readings import poll_headers
 from headworks.records.truncation import truncate_marker
 from headworks.stage.alarms.alert_rule import AlertRule
 from headworks.streams.log.record_batch import Record
@@ -202,6 +203,31 @@ def test_a_retirement_spares_a_device_that_has_reported_since(settings, is_curre
     watch.rule.retire({"gone": retired_at, "back": retired_at})
     watch.wait(100, PUMPS)
     assert watch.listed() == ["back"]
+
+
+@pytest.mark.parametrize("when", ["c > 90", "c > 90 or c is null", "c > 90 or quality = 'bad'", "c > 90 and d > 0"])
+@pytest.mark.parametrize("polls", [1, 5])
+def test_failed_polls_neither_undo_a_retirement_nor_end_it(when, polls):
+    watch = Watch(when=when)
+    watch.rule.is_current = True
+
+    def fail():
+        headers = poll_headers("bad", ["c", "d"])
+        record = Record(b"a", b'{"c":null,"d":null,"quality":"bad"}', headers, int(1000 * watch.rule.timers.now))
+        watch.records += watch.rule.apply("readings", 0, [record] * polls).records
+        watch.wait(1)
+
+    watch.send("a", c=95, d=1)
+    fail()
+    retired_at = time.time()
+    fail()
+    watch.records += watch.rule.retire({"a": retired_at})
+    fail()
+    watch.restart()
+    fail()
+    assert (watch.transitions(), watch.listed()) == ([("firing", "a"), ("resolved", "a")], [])
+    watch.send("a", c=95, d=1)
+    assert (watch.transitions(), watch.rule.timers.retired) == ([("firing", "a")], [])
 
 
 def test_a_restarted_rule_retires_by_timestamps():

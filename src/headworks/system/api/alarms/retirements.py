@@ -16,6 +16,7 @@ from headworks.model.alarms.controls import (
 from headworks.model.alarms.rules import split_alarm_id
 from headworks.model.cluster.merged_response import Unreachable
 from headworks.model.signals.devices import split_device_id
+from headworks.names import short
 from headworks.signals.search import Device, DeviceFilter, select
 from headworks.system.api.alarms.alerts import author_and_note
 from headworks.system.api.context import ApiContext
@@ -38,7 +39,7 @@ class NewRetirement(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class RetiredDevice(msgspec.Struct, frozen=True):
-    """Response of POST /v1/retirements. `alerts` are the device's open alerts that this node knows."""
+    """Response of POST /v1/retirements. `alerts` are the open alerts that it resolves on this node."""
 
     key: str
     alerts: list[str]
@@ -57,8 +58,14 @@ async def retire(context: ApiContext, http: Http) -> RetiredDevice:
         text = f"cannot retire more than {CONTROLS_MAX:,} devices in {span(RETIREMENT_S)}"
         raise Refused(text, hint="set `forget_after` in the rules")
     retirement = Retirement(secrets.token_hex(6), body.key, now, by, note, context.alerts.replication.scope)
+    polling = [name for name, stage in context.unit_data.devices.stages.items() if body.key in stage.status.faults]
     alerts = [id for id in state.alerts if body.key in (split_alarm_id(id)[1], split_device_id(id)[1])]
     warnings = await _warnings(context, body, has_alerts=bool(alerts))
+    warnings += [
+        f"{short(name)} keeps reporting the failure of {body.key} until you delete it from the stage's devices"
+        for name in polling
+    ]
+    alerts = [id for id in alerts if split_device_id(id)[0] not in polling]
     unreachable = await context.alerts.replication.publish(AlertControlsChanged(retirements=(retirement,)))
     return RetiredDevice(body.key, alerts, unreachable, warnings)
 
