@@ -13,6 +13,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
+from headworks.foundation.addresses import is_loopback
 from headworks.model.cluster.edge_access import UnitAccess
 from headworks.model.cluster.placement import Here, Needs, NodeChoice
 from headworks.model.history.dashboards import DashboardSpec
@@ -420,6 +421,14 @@ class ConsoleSpec(msgspec.Struct, frozen=True):
     proxy: ProxySpec | None = None
     frames: tuple[str, ...] = ()
     zone: str = ""
+
+    @property
+    def link_url(self) -> str:
+        """The address for links in messages; empty if none is known that other machines can reach."""
+        host = self.listen.rpartition(":")[0].strip("[]")
+        if self.url or self.proxy or host in ("", "0.0.0.0", "::") or is_loopback(host):
+            return self.url.rstrip("/")
+        return f"http://{self.listen}"
 
 
 class BrokerUserSpec(msgspec.Struct, frozen=True):

@@ -221,7 +221,14 @@ def _group(table: DeviceTable, name: str, keys: Collection[str]) -> DeviceGroup:
         labels = table.index(name, None).labels
         others = {labels.get(key): key for key in others}.values()
     group = DeviceGroup.of({key: table.stages[name].labels(key) for key in (*named, *others)})
-    return replace(group, count=len(keys) - ("" in keys))
+    count = len(keys) - ("" in keys)
+    prefix = _shared_prefix(min(filter(None, keys)), max(keys)) if count > NAMED_MAX else ""
+    return replace(group, count=count, prefix=prefix)
+
+
+def _shared_prefix(first: str, last: str) -> str:
+    differences = (index for index, (a, b) in enumerate(zip(first, last, strict=False)) if a != b)
+    return first[: next(differences, len(first))]
 
 
 def _condition(stage: str, id: str, text: str) -> Condition:

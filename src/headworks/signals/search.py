@@ -78,6 +78,7 @@ class DeviceFilter(NamedTuple):
     labels: Sequence[str] = ()
     state: str = ""
     order: Order = "key"
+    alert_words: Mapping[str, Mapping[str, str]] = {}  # folded, by stage and stored key; see `causes.py`
 
     @property
     def is_natural(self) -> bool:
@@ -205,6 +206,8 @@ def _matches(index: DeviceIndex, name: str, chosen: DeviceFilter, outage: str, n
         for unit in set(map(fold, set(index.stage.header.units.values()))).intersection(search.words):
             measuring = _keys_with_unit(index, unit)
             lines = [f"{unit}\t{line}" if key in measuring else line for key, line in zip(keys, lines, strict=True)]
+        if words := chosen.alert_words.get(name):
+            lines = [f"{words[key]}\t{line}" if key in words else line for key, line in zip(keys, lines, strict=True)]
         keys = [keys[number] for number in search.select(lines)]
     return [key for key in keys if _is_bad(index.stage, key)] if chosen.only_bad else keys
 

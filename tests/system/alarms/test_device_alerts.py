@@ -76,6 +76,10 @@ def test_each_failed_device_is_reported_acknowledged_and_silenced_on_its_own() -
         assert pump["gateway"] == f"127.0.0.1:{fleet.ports[4]}"
         assert [item["value"] for item in pump["last_readings"]] == [item["value"] for item in polled["readings"]]
         assert re.search("since .*; last bar .*; silenced by", here.hw("values", "devices", "pump-3", "-o", "wide").out)
+        assert "acknowledged by" in here.hw("alert", "ack", gateway.replace("main/", "")).good().out
+        here.hw("alert", "ack", gateway, "--release").good()
+        found = Client(here.home).call("GET", "/v1/devices?search=unacknowledged")["devices"]
+        assert [device["key"] for device in found] == ["pump-1", "pump-4", "spare"]
         text = next(post.body["text"] for post in receiver.posts if "device pump-1 is disc" in post.body["text"])
         assert re.search(r"line: 2\n  since 20", text) and "hw " not in text
         assert "pump-1.bar is disconnected" in here.hw("values", "get", "pump-1.bar").good().err

@@ -3,6 +3,7 @@
 import re
 import shlex
 from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from playwright.sync_api import Locator, expect
@@ -129,6 +130,23 @@ def test_a_silence_shows_what_it_covers(plant: Site, tab: Tab) -> None:
     expect(page.locator(".notice.good")).to_contain_text("Silenced pump-1 until")
     alerts = Client(plant.home).call("GET", "/v1/alerts?all=1")["alerts"]
     assert [alert["key"] for alert in alerts if alert["silence"]] == ["pump-1"]
+    found = Client(plant.home).call("GET", "/v1/devices?search=high-level")["devices"]
+    assert [device["key"] for device in found] == ["pump-1", "pump-10"]
+
+    plant.hw("alert", "silence", "pump-1*", "--for", "1h").good()
+    page.get_by_role("article").filter(has_text="pump-1*").get_by_role("button", name="End silence").click()
+    expect(dialog).to_contain_text(re.compile("2 open alerts.*pump-10.*still covers:1 open alert: \\S+pump-1Its"))
+    agree(tab)
+    expect(dialog).to_have_count(0)
+
+    start = (datetime.now(UTC) + timedelta(days=2)).strftime("%Y-%m-%dT%H:%M")
+    page.get_by_role("button", name="Silence …").click()
+    terms.fill("district=Harbour")
+    dialog.get_by_text("Start later").click()
+    dialog.get_by_label(re.compile("^Start")).fill(start)
+    expect(dialog).to_contain_text("It starts at")
+    agree(tab)
+    expect(page.locator(".notice.good", has_text="Planned a silence")).to_contain_text(re.compile("from .* until"))
 
     page.get_by_role("button", name="Silence …").click()
     terms.fill("pump")
@@ -143,4 +161,15 @@ def test_a_silence_shows_what_it_covers(plant: Site, tab: Tab) -> None:
     assert re.match(r"\S.* already ended this silence", plant.hw("alert", "unsilence", "high-level").good().out)
     assert "the pattern is empty" in plant.hw("alert", "silence", "  ", "--for", "1h").err
     audit = search(tab, "events?show=history", "Filter events", "SILENCE pump-1")
-    expect(audit.get_by_role("list", name="Changes").get_by_role("listitem")).to_have_count(1)
+    expect(audit.get_by_role("list", name="Changes").get_by_role("listitem")).to_have_count(2)
+    audit = search(tab, "events?show=history", "Filter events", "silence harbour")
+    expect(audit).to_contain_text(re.compile(r"alert silence district=Harbour.*from_at=20\S+Z duration_s=3600"))
+
+
+def test_a_failed_poll_does_not_replace_the_last_value_of_an_alarm(tab: Tab) -> None:
+    tab.open("silences")
+    script = """async (last) => {
+      const { currentValue } = await import(new URL("alerts.js", document.querySelector("script[type=module]").src));
+      return currentValue({ field: "level", value: 3.5, at: 10 }, { last, unit: "m" }).querySelector("b").textContent;
+    }"""
+    assert [tab.page.evaluate(script, last).split()[0] for last in ([20, None], [20, 4.5])] == ["3.5", "4.5"]

@@ -4,7 +4,8 @@ import pytest
 
 from headworks.errors import Refused
 from headworks.host.output.levels import LevelPattern
-from headworks.model.alarms.search import affected_devices, alert_line
+from headworks.model.alarms.episodes import Episode, EpisodeAction
+from headworks.model.alarms.search import affected_devices, alert_line, episode_line
 from headworks.model.search import Search, searchable
 
 DEVICES = {
@@ -81,3 +82,17 @@ def test_the_devices_of_an_outage_are_read_from_its_text() -> None:
 def test_the_lines_of_a_traceback_are_errors(line: bytes, is_error: bool) -> None:
     assert bool(LevelPattern("error", None).search(line)) == is_error
     assert not LevelPattern("critical", None).search(line)
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [('"still open"', "a"), ('"not acknowledged"', "a"), ("valve ann", "b"), ('"acknowledged by"', "bc"), ("bob", "c")],
+)
+def test_episodes_are_found_by_the_words_that_the_history_displays(text: str, expected: str) -> None:
+    withdrawn = (EpisodeAction(1, "ann", "acknowledged", "stuck valve"), EpisodeAction(2, "ann", "withdrawn"))
+    episodes = [
+        Episode("a", "rule:hot:a", 1, "", "warning", 0, 0, needs_ack=True),
+        Episode("b", "rule:hot:b", 1, "", "warning", 0, 0, 3, needs_ack=True, recorded_actions=withdrawn),
+        Episode("c", "rule:hot:c", 1, "", "warning", 0, 0, 3, needs_ack=True, taken_by="bob"),
+    ]
+    assert "".join(item.id for item in episodes if Search(text).matches(episode_line(item))) == expected

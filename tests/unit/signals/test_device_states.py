@@ -701,6 +701,7 @@ def test_a_large_failure_has_the_same_conditions_with_the_index(
     *failures, outage = results[1]
     assert [item.id.rpartition(":")[2] for item in failures[:3]] == ["d39", "d0", "d1"] and len(failures) == 26
     assert failures[LISTED_MAX].text.endswith("currently 20") and outage.text.endswith("d18, d19 and 20 more")
+    assert outage.devices.prefix == "d"
     assert outage.devices is not None and outage.devices.values == {"line": ("0", "1")}
 
 

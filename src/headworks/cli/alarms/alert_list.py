@@ -1,7 +1,7 @@
 """Formats alerts, their history and silences for `hw alert`."""
 
 import json
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from headworks.cli.text import Display, age, columns, cut, wrap_line
 from headworks.client.responses import (
@@ -25,6 +25,7 @@ from headworks.names import on_node, short, short_names
 from headworks.operations.times import clock
 lazy from headworks.cli.query_output import print_csv
 lazy from headworks.historian.queries.engine import Result
+lazy from headworks.model.alarms.controls import shown_id
 
 OUTPUT_LINES = 3
 RANKED_MAX = 10
@@ -114,21 +115,22 @@ def silence_view(response: StoredSilence, display: Display) -> list[str]:
     """Render `hw.silence/1`."""
     silence = response["silence"]
     begin, end = (clock(at, now=display.now) for at in (silence["from_at"], silence["until_at"]))
-    text = f"silenced {silence['pattern']} from {begin} until {end} (ID {silence['id']})"
+    period = f"from {begin} until {end} (ID {silence['id']})"
+    text = f"silenced {silence['pattern']} {period}"
     if silence["state"] == "expired":
         text = response["warning"] or f"ended the silence of {silence['pattern']}"
     elif response["warning"]:
-        text = f"warning: {response['warning']}; saved {silence['pattern']} until {end} (ID {silence['id']})"
+        text = f"warning: {response['warning']}; saved {silence['pattern']} {period}"
     lines = [text]
     if coverage := response.get("coverage"):
-        lines += _covered(coverage["alerts"], "open alert") + _covered(coverage["devices"], "device")
+        lines += _covered(coverage["alerts"], "open alert", shown_id) + _covered(coverage["devices"], "device")
         lines += _covered(coverage["rules"], "rule") + _covered(coverage["units"], "unit")
     return [*map(strip_controls, lines), *_unreachable(response["unreachable"], is_change=True)]
 
 
-def _covered(covered: Covered, noun: str) -> list[str]:
+def _covered(covered: Covered, noun: str, name_of: Callable[[str], str] = short) -> list[str]:
     omitted = covered["count"] - len(covered["names"])
-    names = ", ".join(map(short, covered["names"])) + (f" and {omitted:,} more" if omitted else "")
+    names = ", ".join(map(name_of, covered["names"])) + (f" and {omitted:,} more" if omitted else "")
     return [f"  covers {pluralize(covered['count'], noun)}: {names}"] if covered["count"] else []
 
 
@@ -181,7 +183,8 @@ def print_history_csv(table: AlertTable) -> None:
 
 def retired_view(response: RetiredDevice, display: Display) -> list[str]:
     """Render `hw.retirement/1`."""
-    outcome = f"resolves {', '.join(response['alerts'])}" if response["alerts"] else "resolves no alert on this node"
+    alerts = strip_controls(", ".join(map(shown_id, response["alerts"])))
+    outcome = f"resolves {alerts}" if alerts else "resolves no alert on this node"
     text = f"retired {strip_controls(response['key'])}, which {outcome}"
     warnings = [f"warning: {strip_controls(warning)}" for warning in response["warnings"]]
     return [text, *warnings, *_unreachable(response["unreachable"], is_change=True)]

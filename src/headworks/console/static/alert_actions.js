@@ -3,12 +3,12 @@
 import { act, button } from "./act.js";
 import { shellLine } from "./actions.js";
 import { get } from "./connection.js";
-import { age, h, many, short, time } from "./parts.js";
+import { age, h, many, short, shownId, time } from "./parts.js";
 import { escapeGlob } from "./trends/state.js";
 
 const NOTE_CHARS_MAX = 500;
 
-const nameOf = ({ rule, key, about }) => (rule ? `${rule}${key && ` on ${key}`}` : short(about));
+const nameOf = ({ rule, key, about }) => (rule ? `${rule}${key && ` on ${key}`}` : shownId(about));
 const withNote = (line, note) => (note ? `${line} ${shellLine(["--note", note])}` : line);
 const noteInput = (more) => h("input", { maxlength: NOTE_CHARS_MAX, autocomplete: "off", ...more });
 const RESPONDER = { needs: "responder" };
@@ -39,7 +39,7 @@ const scrollingList = (label, items) => h("ul", { class: "affected", tabindex: "
 async function acknowledgeListed({ send, previewed: listed }, note) {
   const episodes = Object.fromEntries(listed.map(({ about, episode }) => [about, episode]));
   const { alerts, missing } = await send("v1/acknowledgements", { alerts: Object.keys(episodes), episodes, note });
-  const remarks = [...missing.map((id) => `${short(id)} was not acknowledged: it has ended, or its node is unreachable`), ...alerts.map(({ warning }) => warning).filter(Boolean)];
+  const remarks = [...missing.map((id) => `${shownId(id)} was not acknowledged: it has ended, or its node is unreachable`), ...alerts.map(({ warning }) => warning).filter(Boolean)];
   return { text: `Acknowledged ${many(alerts.length, "alert")}`, details: remarks.length > 0 && scrollingList("Remarks", remarks) };
 }
 

@@ -43,9 +43,9 @@ export async function alarmsOf(keys) {
 /** A warning about the nodes that a response lacks. */
 export const incomplete = ({ unreachable }) => unreachable?.length > 0 && h("p", { class: "warn" }, `Not included, because unreachable: ${unreachable.map(({ node }) => node).join(", ")}.`);
 
-/** The newer of the rule's last reading and the end of the trend. */
+/** The newer of the rule's last reading and the end of the trend, which has no value after a failed poll. */
 export function currentValue(reading, trend) {
-  const [at, value] = trend?.last?.[0] > (reading.at ?? 0) ? trend.last : [reading.at, reading.value];
+  const [at, value] = trend?.last?.[1] != null && trend.last[0] > (reading.at ?? 0) ? trend.last : [reading.at, reading.value];
   return h("p", { class: "current" }, h("b", {}, measured(value, trend?.unit)), h("span", {}, !trend?.unit && `${reading.field} `, at && age(at)), reading.device_state && reading.device_state !== "good" && stateBadge(reading.device_state));
 }
 

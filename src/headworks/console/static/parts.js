@@ -35,6 +35,14 @@ export const s = (tag, attributes, ...children) => fill(document.createElementNS
 
 /** Names and sentences without the app `main`, as `hw` prints them. */
 export const short = (text) => text.replace(/(^|[^\w./-])main\//g, "$1");
+/** An alert's ID, or a pattern of IDs, for display. */
+export function shownId(id) {
+  try {
+    return short(/^(rule|device|gateway):/.test(id) ? decodeURIComponent(id) : id);
+  } catch {
+    return short(id); // a typed pattern with a stray `%`
+  }
+}
 /** An event's text without the leading unit name. */
 export function eventText({ about, text }) {
   const name = withoutNode(short(about));

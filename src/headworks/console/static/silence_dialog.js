@@ -3,7 +3,7 @@
 import { act, button } from "./act.js";
 import { shellLine } from "./actions.js";
 import { Fault, get } from "./connection.js";
-import { count, h, many, short, when } from "./parts.js";
+import { count, h, many, shownId, when } from "./parts.js";
 import { timeField, timeWord } from "./times.js";
 import { escapeGlob } from "./trends/state.js";
 
@@ -28,7 +28,7 @@ const UNITS = { s: ["seconds", 1], m: ["minutes", 60], h: ["hours", 3600], d: ["
  */
 
 /** @param {Subject} subject */
-const nameOf = ({ rule, key, about = "" }) => (rule ? `${rule}${key ? ` on ${key}` : ""}` : short(about));
+const nameOf = ({ rule, key, about = "" }) => (rule ? `${rule}${key ? ` on ${key}` : ""}` : shownId(about));
 
 /**
  * The choices for a subject, narrowest first.
@@ -56,27 +56,33 @@ function scopesOf({ about, rule, key, labels = {}, selectors, terms = "" }) {
 function coveredLine({ names, count: all }, noun) {
   const more = all > names.length ? ` and ${count(all - names.length)} more` : "";
   return (
-    all > 0 && h("p", { class: "user-text" }, h("b", {}, `${many(all, noun)}: `), names.map(short).join(", ") + more)
+    all > 0 && h("p", { class: "user-text" }, h("b", {}, `${many(all, noun)}: `), names.map(shownId).join(", ") + more)
   );
 }
 
-/** @param {Coverage} coverage */
-function coverageOf({ alerts, devices, rules, units }) {
+/**
+ * @param {Coverage} coverage
+ * @param {boolean} isOneAlert
+ */
+function coverageOf({ alerts, devices, rules, units }, isOneAlert) {
+  const open = coveredLine(alerts, "open alert") || h("p", {}, "No open alert matches.");
+  if (isOneAlert) return [open, h("p", { class: "soft" }, "It also covers this alert if it occurs again.")];
   const later = [coveredLine(devices, "device"), coveredLine(rules, "rule"), coveredLine(units, "unit")];
-  return [
-    coveredLine(alerts, "open alert") || h("p", {}, "No open alert matches."),
-    later.some(Boolean) && [h("p", { class: "soft" }, "It covers later alerts of:"), later],
-  ];
+  return [open, later.some(Boolean) && [h("p", { class: "soft" }, "It covers later alerts of:"), later]];
 }
 
+/** @param {number} at */
+const startLine = (at) => h("p", {}, `It starts at ${when(at)}. Notifications continue until then.`);
+
 /**
- * @param {() => Scope} current
+ * @param {() => Scope & { start: number | null }} current
  * @param {boolean} isTyped
+ * @param {string} [about] the alert from which the dialog was opened
  * @returns {import("./act.js").Preview}
  */
-function previewOf(current, isTyped) {
-  /** @param {Scope} scope */
-  async function load({ pattern, exact, labels }) {
+function previewOf(current, isTyped, about) {
+  /** @param {ReturnType<typeof current>} scope */
+  async function load({ pattern, exact, labels, start }) {
     if (isTyped && !pattern) throw new Fault({ message: "Enter a device, a rule, a unit or a label." });
     if (isTyped) await new Promise((resume) => setTimeout(resume, TYPING_MS));
     if (current().pattern !== pattern) throw new Fault({ message: "The input has changed." });
@@ -85,8 +91,9 @@ function previewOf(current, isTyped) {
     const preview = await get(`v1/silences/preview?${query}`);
     const node = preview.warning
       ? h("p", { class: "warn" }, "Nothing matches: no open alert, and no known device, rule or unit.")
-      : coverageOf(preview.coverage);
-    return { node, value: { pattern: preview.pattern, exact, labels: preview.labels } };
+      : coverageOf(preview.coverage, pattern === about);
+    const value = { pattern: preview.pattern, exact, labels: preview.labels };
+    return { node: [start !== null && startLine(start), node], value };
   }
   return { input: current, load };
 }
@@ -145,14 +152,15 @@ function askToSilence(subject, done) {
       period.nodes,
       h("label", {}, "Note (visible to everyone)", note),
     ],
-    preview: previewOf(scope, isTyped),
+    preview: previewOf(() => ({ ...scope(), start: period.request().from_at }), isTyped, subject.about),
     line,
     done,
     run: async ({ send, previewed }) => {
       const saved = await send("v1/silences", { ...previewed, ...period.request(), note: note.value.trim() });
-      const { pattern, until_at } = saved.silence;
-      const name = pattern === subject.about ? nameOf(subject) : short(pattern);
+      const { pattern, state, from_at, until_at } = saved.silence;
+      const name = pattern === subject.about ? nameOf(subject) : shownId(pattern);
       if (saved.warning) return `Saved the silence of ${name}, but it matches nothing`;
+      if (state === "pending") return `Planned a silence of ${name} from ${when(from_at)} until ${when(until_at)}`;
       return `Silenced ${name} until ${when(until_at)}`;
     },
   });
@@ -168,18 +176,28 @@ export function silence(subject, done) {
 }
 
 /**
- * @param {{ id: string, pattern: string }} stored
+ * @param {{ id: string, pattern: string, state: string }} stored
  * @param {() => unknown} done
  */
-export function endSilence({ id, pattern }, done) {
+export function endSilence({ id, pattern, state }, done) {
   const line = shellLine(["hw", "alert", "unsilence", id]);
-  const name = `silence of ${short(pattern)}`;
+  const name = `silence of ${shownId(pattern)}`;
   /** @param {import("./act.js").Attempt} attempt */
   async function run({ send }) {
     const { warning } = await send(`v1/silences/${encodeURIComponent(id)}`);
     return warning ? `The ${name} had already ended` : `Ended the ${name}`;
   }
-  const text = "Its open alerts are sent again.";
-  const ask = () => act({ title: `End the ${name}`, label: "End silence", text, line, done, run });
+  async function load() {
+    const { coverage, still_silenced } = await get(`v1/silences/preview?${new URLSearchParams({ ending: id })}`);
+    const kept = state === "active" && coveredLine(still_silenced, "open alert");
+    return {
+      node: [coverageOf(coverage, false), kept && [h("p", { class: "warn" }, "Another silence still covers:"), kept]],
+    };
+  }
+  const text =
+    state === "pending"
+      ? "It has not started yet."
+      : "Its open alerts are sent again, unless another silence covers them.";
+  const ask = () => act({ title: `End the ${name}`, label: "End silence", text, preview: { load }, line, done, run });
   return button("End silence", line, ask, RESPONDER);
 }

@@ -94,7 +94,7 @@ def letter_of(report: ComputedReport) -> Letter:
 
 def message_of(platform: PlatformSpec, report: ComputedReport) -> Alert:
     """The summary of a report in the form of an alert's message."""
-    console = platform.console.url.rstrip("/") if platform.console else ""
+    console = platform.console.link_url if platform.console else ""
     link = console and f"{console}/#/reports/{quote(report.spec.name)}"
     subject = _subject(report)
     return Alert(platform.name, socket.gethostname(), subject, chat_items(subject, summary_of(report), link))

@@ -25,10 +25,11 @@ CONTROLS_MAX = 5000  # silences, and likewise retirements
 WILDCARDS_MAX = 100  # silences with wildcards or labels, each of which is compared with every alert
 SILENCE_S_MAX = 90 * 86400.0
 RETIREMENT_S = 30 * 86400.0  # how long a retirement waits for stopped rules and offline nodes
+TIME_MAX = 1e11
 
 Pattern = Annotated[str, Meta(min_length=1, max_length=PATTERN_CHARS_MAX)]
 Note = Annotated[str, Meta(max_length=NOTE_CHARS_MAX)]
-Time = Annotated[float, Meta(ge=0, le=1e11)]
+Time = Annotated[float, Meta(ge=0, le=TIME_MAX)]
 SilenceState = Literal["pending", "active", "expired"]
 
 
@@ -106,6 +107,12 @@ class AlertControlsChanged(Struct, frozen=True):
     applied: dict[str, tuple[str, ...]] = {}
 
 
+def shown_id(id: str) -> str:
+    """An alert's ID as pages display it: decoded, and without the app `main`."""
+    stage = split_device_id(id)[0]
+    return short(unquote(id.replace(stage, short(stage), 1)))
+
+
 def alert_names(id: str, local_node: str = "") -> set[str]:
     """The names by which a pattern selects an alert: its ID and its device or unit, each also with `@NODE`."""
     subject, node = split_node(id)
@@ -114,7 +121,8 @@ def alert_names(id: str, local_node: str = "") -> set[str]:
     if rule:
         names = {subject, unquote(subject), key or subject}
     elif stage:  # `hw status` lists a stage's failed devices under its warning
-        names = {subject, unquote(subject), device or subject, stage, short(stage), f"stage-warning:{stage}"}
+        names = {subject, unquote(subject), shown_id(subject), device or subject}
+        names |= {stage, short(stage), f"stage-warning:{stage}"}
     else:
         units = [unit_of(part) for part in subject.split(":") if "/" in part and not part.startswith("/")]
         names = {subject, *units, *map(short, units)}
@@ -155,14 +163,20 @@ class SilenceIndex:
         problem = problem or Problem(id, "")
         names = alert_names(id, self._local_node)
         devices = problem.devices
-        if devices is None or not devices.keys or len(devices.keys) < devices.count:
+        if devices is None or not devices.keys:
             return self._longest(id, problem, names)
-        of_devices = [self._longest(id, problem, {*names, key}) for key in devices.keys]
+        if len(devices.keys) < devices.count:
+            return self._longest(id, problem, names, devices.prefix)
+        node = split_node(id)[1] or self._local_node
+        of_devices = [self._longest(id, problem, {*names, key, on_node(key, node)}) for key in devices.keys]
         return min(filter(None, of_devices), key=_end) if all(of_devices) else None
 
-    def _longest(self, id: str, problem: Problem, names: set[str]) -> Silence | None:
+    def _longest(self, id: str, problem: Problem, names: set[str], prefix: str = "") -> Silence | None:
+        """A pattern that ends with `*` and matches a `prefix` also matches every key that begins with it."""
         matches = [silence for name in names for silence in self._by_name.get(name, ())]
         matches += [silence for pattern, silence in self._wildcards if any(map(pattern.match, names))]
+        if prefix:
+            matches += [item for pattern, item in self._wildcards if item.glob.endswith("*") and pattern.match(prefix)]
         matches = [item for item in matches if not item.labels or has_labels(problem, item.labels, on_all_devices=True)]
         node = split_node(id)[1] or self._local_node
         in_scope = (silence for silence in matches if silence.node in ("", node))

@@ -4,6 +4,9 @@ from collections.abc import Callable, Mapping
 from typing import Any
 from urllib.parse import unquote
 
+import msgspec
+
+from headworks.model.alarms.episodes import Episode
 from headworks.model.search import searchable
 from headworks.model.signals.devices import GATEWAY
 
@@ -21,8 +24,22 @@ def alert_line(alert: Mapping[str, Any], hide: Callable[[str], str] = str) -> st
         texts.append("disconnected")
     if alert.get("silence") or alert.get("silenced"):
         texts.append("silenced")
+    if alert.get("taken_by"):
+        texts.append(f"acknowledged by {alert['taken_by']}")
     labels = {name: hide(value) for name, value in alert.get("labels", {}).items()}
     return searchable([hide("\t".join(texts))], labels)
+
+
+def episode_line(episode: Episode, hide: Callable[[str], str] = str) -> str:
+    """`alert_line`, with the words that the history displays, and the names and notes of all earlier actions."""
+    texts = [f"{action.kind} by {action.by}\t{action.note}" for action in episode.recorded_actions]
+    if episode.resolved_at is None:
+        texts.append("still open")
+    if episode.acknowledged_by and not episode.taken_by:
+        texts.append("no longer in effect")
+    elif episode.awaits_ack:
+        texts.append("not acknowledged")
+    return searchable(map(hide, texts)) + "\t" + alert_line(msgspec.to_builtins(episode), hide)
 
 
 def affected_devices(text: str) -> tuple[list[str], bool]:

@@ -118,6 +118,14 @@ class Plant:
             Covered.of(short(unit) for unit in self._units if covers(unit, {})),
         )
 
+    def still_silenced(self, ending: Silence, active: Sequence[Silence]) -> Covered:
+        """The open alerts of a silence that others would keep silent after its end."""
+        own = SilenceIndex([ending], self._local_node)
+        others = SilenceIndex([item for item in active if item.id != ending.id], self._local_node)
+        return Covered.of(
+            item.about for item in self._alerts if own.find(item.about, item) and others.find(item.about, item)
+        )
+
     @cached_property
     def _keys(self) -> set[str]:
         return {device.key for device in self._devices}

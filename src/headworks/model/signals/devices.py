@@ -22,11 +22,13 @@ class DeviceGroup(msgspec.Struct, frozen=True):
     """The devices behind one failure. `keys` has the first few of `count`.
 
     `values` has the values of each label among them, with "" for a device without it; none if there are too many.
+    If `keys` is incomplete, all keys begin with `prefix`.
     """
 
     keys: tuple[str, ...]
     count: int
     values: dict[str, tuple[str, ...]] = {}
+    prefix: str = ""
 
     @classmethod
     def of(cls, devices: Mapping[str, Labels]) -> DeviceGroup:

@@ -187,6 +187,10 @@ class GrantRegistry:
         if name in tokens or self.named(name):
             hint = f"remove it first with `hw {'access' if self.named(name) else 'console'} rm {name}`"
             raise Conflict(f"cannot add the {noun} {name}: it already exists", hint=hint)
+        for other in (*tokens, *(grant.name for grant in self.grants())):
+            if other != name and other.casefold() == name.casefold():
+                text = f"cannot add the {noun} {name}: it differs from {other} only in case"
+                raise Conflict(text, hint="choose another name")
         if len(existing) >= GRANTS_MAX:
             hint = f"remove unused {noun}s first"
             raise Refused(f"cannot add another {noun}: the limit of {GRANTS_MAX} is reached", hint=hint)

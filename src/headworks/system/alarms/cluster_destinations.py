@@ -84,11 +84,11 @@ class ClusterDestinations:
     @property
     def _own_console_url(self) -> str:
         spec = self._context.controller.state.spec
-        return spec.console.url.rstrip("/") if spec is not None and spec.console is not None else ""
+        return spec.console.link_url if spec is not None and spec.console is not None else ""
 
     @property
     def console_url(self) -> str:
-        """The address for links: this node's `console.url`, or else that of another server."""
+        """The address for links: that of this node's console, or else that of another server."""
         declared = (item.console_url for item in self._stored.declarations.values())
         return next(filter(None, (self._own_console_url, *declared)), "")
 

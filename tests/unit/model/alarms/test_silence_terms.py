@@ -4,9 +4,9 @@ import pytest
 
 from headworks.errors import Refused
 from headworks.model.alarms.alerts import Problem
-from headworks.model.alarms.controls import Silence, SilenceIndex
+from headworks.model.alarms.controls import Silence, SilenceIndex, matches_alert, shown_id
 from headworks.model.alarms.silence_terms import Plant, PlantDevice
-from headworks.model.signals.devices import device_id
+from headworks.model.signals.devices import DeviceGroup, device_id
 
 DISTRICTS = {
     "pump-1": "Old town", "pump-3": "Harbour", "pump-10": "Harbour", "pump-12": "Old", "Kühler 2": "Harbour",
@@ -80,3 +80,41 @@ def test_only_a_new_silence_of_a_rule_covers_its_alarm_without_a_key() -> None:
     assert new.find("rule:hot") and new.find("rule:hot:a") and not new.find("rule:hot-2")
     assert not SilenceIndex([Silence("", "rule:hot:*", 0, 1)]).find("rule:hot")
     assert not SilenceIndex([Silence("", "hot", 0, 1), Silence("", "A", 0, 1)]).find("rule:hot:a")
+
+
+@pytest.mark.parametrize(
+    ("patterns", "count", "until_at"),
+    [
+        (["sud-*"], 2, 1),
+        (["sud-*@edge"], 2, 1),
+        (["sud-2", "sud-1"], 2, 1),
+        (["sud-1", "sud-2", "in"], 2, 3),
+        (["sud-1"], 2, None),
+        (["sud-*"], 30, 1),
+        (["s*"], 30, 1),
+        (["sud-1", "sud-2", "sud-?", "sud-1*", "*-", "sud-"], 30, None),
+    ],
+)
+def test_a_gateway_is_silent_while_all_its_devices_are(patterns: list[str], count: int, until_at: int | None) -> None:
+    index = SilenceIndex([Silence("", pattern, 0, end) for end, pattern in enumerate(patterns, 1)], "edge")
+    problem = Problem("gateway:main/in:plc:502", "", devices=DeviceGroup(("sud-1", "sud-2"), count, prefix="sud-"))
+    silence = index.find(problem.about, problem)
+    assert (silence and silence.until_at) == until_at
+
+
+def test_the_end_of_a_silence_spares_the_alerts_that_another_covers() -> None:
+    wide, narrow = Silence("1", "pump-1*", 0, 1), Silence("2", "pump-1", 0, 1)
+    assert PLANT.still_silenced(wide, [wide, narrow]).names == ["rule:high-level:pump-1"]
+    assert not PLANT.still_silenced(wide, [wide]).count
+
+
+@pytest.mark.parametrize(
+    ("id", "shown"),
+    [
+        ("gateway:main/pumps:plc:502", "gateway:pumps:plc:502"),
+        ("device:shop/in:main/a", "device:shop/in:main/a"),
+        ("rule:high-level:S%C3%BCd-4", "rule:high-level:Süd-4"),
+    ],
+)
+def test_the_displayed_id_selects_its_alert(id: str, shown: str) -> None:
+    assert shown_id(id) == shown and matches_alert(shown, id)

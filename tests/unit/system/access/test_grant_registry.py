@@ -176,3 +176,10 @@ def test_a_failed_write_is_reported_and_changes_nothing(tmp_path: Path) -> None:
     with pytest.raises(Unavailable):
         registry.revoke([grant])
     assert valid(registry, token) == [True]
+
+
+def test_a_name_must_differ_in_more_than_case(tmp_path: Path) -> None:
+    registry = GrantRegistry(tmp_path, lambda: 1000.0)
+    registry.console_token("rita", "viewer")
+    with pytest.raises(Conflict, match="differs from rita only in case"):
+        registry.console_token("Rita", "viewer")

@@ -1,11 +1,11 @@
 // Active and planned silences.
 
 import { alertTabs, incomplete } from "../alerts.js";
-import { badge, h, head, nothing, panel, searchField, short, time } from "../parts.js";
+import { badge, h, head, nothing, panel, searchField, shownId, time } from "../parts.js";
 import { endSilence, silence } from "../silence_dialog.js";
 
 const row = (entry, done) => h("article", { class: "alert", "data-key": entry.id },
-  h("div", { class: "what" }, h("b", {}, short(entry.pattern)),
+  h("div", { class: "what" }, h("b", {}, shownId(entry.pattern)),
     h("p", { class: "meta" }, entry.state === "pending" ? badge("idle", "planned") : badge("held", entry.state), h("span", {}, time(entry.from_at), " to ", time(entry.until_at)), h("span", {}, entry.by)), entry.note && h("p", {}, entry.note)),
   h("div", { class: "tools" }, endSilence(entry, done)));
 

@@ -21,14 +21,14 @@ from headworks.core.alarms.episode_log import EpisodeLog
 from headworks.errors import Conflict, Error, NotFound, Refused
 from headworks.foundation.redact import MARK
 from headworks.model.alarms.alerts import Alert, AlertAcknowledged
-from headworks.model.alarms.controls import NOTE_CHARS_MAX, silences_in
+from headworks.model.alarms.controls import NOTE_CHARS_MAX, shown_id, silences_in
 from headworks.model.alarms.episodes import ACKNOWLEDGED, WITHDRAWN, EpisodeAction
 from headworks.model.alarms.rules import AlarmDetail, rule_unit, split_alarm_id
 from headworks.model.cluster.merged_response import Unreachable, with_node_suffix
 from headworks.model.health.conditions import Kind
 from headworks.model.signals.devices import split_device_id
 from headworks.model.state import State
-from headworks.names import on_node, short, short_names, split_node, unit_of
+from headworks.names import on_node, short, split_node, unit_of
 from headworks.system.alarms import replication
 from headworks.system.alarms.ended import ended_alarms, ended_shape
 from headworks.system.alarms.redaction import without_secrets
@@ -159,7 +159,7 @@ async def acknowledge(context: ApiContext, http: Http) -> AlertShape:
     episode = body.episode
     if subject in log.episodes:
         episode = subject
-    if episode in log.episodes and subject in (episode, short(log.episodes[episode].about)):
+    if episode in log.episodes and (subject == episode or _is_named(log.episodes[episode].about, subject)):
         subject = log.episodes[episode].about
     elif not episode:
         subject = await _subject_named(context, log, subject)
@@ -178,14 +178,24 @@ async def _subject_named(context: ApiContext, log: EpisodeLog, subject: str) -> 
     """The ID of the open or unacknowledged alert that a user has named."""
     name, node = split_node(subject)
     ended = [episode.about for episode, _ in log.ended_unacknowledged()]
-    if awaiting := [about for about in ended if subject in (about, short_names(about))]:
-        return awaiting[0]
+    known = {*context.controller.state.alerts, *ended}
+    if subject in known:
+        return subject
+    matches = sorted(about for about in known if _is_named(about, subject))
+    if len(matches) > 1:
+        raise Refused(f"cannot choose among the alerts for {subject}", hint=f"name one of: {', '.join(matches)}")
+    if matches:
+        return matches[0]
     if not node and split_alarm_id(name)[0] and name not in context.controller.state.alerts:
         return await _alarm_on_other_node(context, name)
     if node not in context.nodes.peers.managed:
         own = [about for about in ended if not split_node(about)[1]]
         return _resolve_subject(context.controller.state, subject, own)
     return subject if ":" in name or "/" in name else names.DEFAULT_APP + subject
+
+
+def _is_named(id: str, name: str) -> bool:
+    return name in (id, short(id), shown_id(id))
 
 
 @endpoint("POST", replication.PATH, role="admin", body=AlertExchange, nodes=True)
@@ -428,8 +438,8 @@ async def _alarm_on_other_node(context: ApiContext, id: str) -> str:
     remote = (await _with_other_nodes(context, [])).alerts
     known = {*context.controller.state.alerts, *(alert.about for alert in remote)}
     ended = (episode.about for episode, _ in context.alerts.episodes.log.ended_unacknowledged())
-    matches = sorted(subject for subject in known if split_node(subject)[0] == id)
-    matches = matches or sorted(subject for subject in ended if split_node(subject)[0] == id)
+    matches = sorted(subject for subject in known if _is_named(split_node(subject)[0], id))
+    matches = matches or sorted(subject for subject in ended if _is_named(split_node(subject)[0], id))
     if len(matches) > 1:
         raise Refused(f"cannot choose among the alerts for {id}", hint=f"name one of: {', '.join(matches)}")
     if not matches:

@@ -16,7 +16,7 @@ from headworks.foundation.redact import Redactor
 from headworks.model.alarms.controls import PATTERN_CHARS_MAX, alert_names, matches_alert
 from headworks.model.alarms.episodes import Episode
 from headworks.model.alarms.rules import split_alarm_id
-from headworks.model.alarms.search import affected_devices, alert_line
+from headworks.model.alarms.search import affected_devices, episode_line
 from headworks.model.cluster.merged_response import Unreachable
 from headworks.model.label_selectors import fits_labels, read_label
 from headworks.model.search import Search, fold
@@ -155,7 +155,7 @@ def _search_filter(context: ApiContext, text: str, redactor: Redactor | None) ->
     keys_by_stage = matching_keys(context.unit_data.devices, DeviceFilter(text, redactor=redactor))
 
     def is_found(item: Episode) -> bool:
-        if search.matches(alert_line(msgspec.to_builtins(item), hide)):
+        if search.matches(episode_line(item, hide)):
             return True
         stage = split_device_id(item.about)[0] or unit_of(item.about.rpartition(":")[2])
         if item.key or item.node or not (keys := keys_by_stage.get(stage)):

@@ -50,10 +50,7 @@ async def known_plant(context: ApiContext) -> Plant:
             key = redactor.known(device.key)
             id = on_node(device_id(device.stage, key), node)
             devices.append(PlantDevice(key, id, _hidden(device.labels, redactor), device.shared_topic))
-        alerts = [
-            replace(item, about=redactor.identifier(item.about), labels=_hidden(item.labels, redactor))
-            for item in problems
-        ]
+        alerts = [_hidden_problem(item, redactor) for item in problems]
         return Plant(alerts, [item for item in devices if item.key], rules, units, context.alerts.replication.node)
 
     return await asyncio.to_thread(build)
@@ -63,6 +60,14 @@ def _devices_of_alerts(alerts: Iterable[Episode | Problem], redactor: Redactor) 
     for stored_id, labels in {item.about: item.labels for item in alerts}.items():
         id = redactor.identifier(stored_id)
         yield PlantDevice(split_alarm_id(id)[1] or split_device_id(id)[1], id, _hidden(labels, redactor))
+
+
+def _hidden_problem(problem: Problem, redactor: Redactor) -> Problem:
+    if (group := problem.devices) is not None:
+        group = replace(group, keys=tuple(map(redactor.known, group.keys)), prefix=redactor.known(group.prefix))
+    return replace(
+        problem, about=redactor.identifier(problem.about), labels=_hidden(problem.labels, redactor), devices=group
+    )
 
 
 def _hidden(labels: Labels, redactor: Redactor) -> Labels:

@@ -22,7 +22,7 @@ from headworks.model.alarms.controls import (
     Time,
 )
 from headworks.model.alarms.rules import split_alarm_id
-from headworks.model.alarms.silence_terms import Coverage, rule_pattern
+from headworks.model.alarms.silence_terms import Coverage, Covered, rule_pattern
 from headworks.model.cluster.merged_response import Unreachable
 from headworks.model.label_selectors import device_selectors
 from headworks.model.search import Search
@@ -78,13 +78,17 @@ class StoredSilence(msgspec.Struct, frozen=True):
 
 
 class SilencePreview(msgspec.Struct, frozen=True):
-    """Response of GET /v1/silences/preview. `pattern` and `labels` are resolved, and `title` is the listed form."""
+    """Response of GET /v1/silences/preview. `pattern` and `labels` are resolved, and `title` is the listed form.
+
+    With `ending`, those three are empty, and `still_silenced` has the open alerts that another silence also covers.
+    """
 
     title: str
     pattern: str
     labels: tuple[str, ...]
     coverage: Coverage
     warning: str
+    still_silenced: Covered | None = None
     schema: str = "hw.silence.preview/1"
 
 
@@ -105,14 +109,33 @@ async def silences(context: ApiContext, http: Http) -> Silences:
     return Silences(await asyncio.to_thread(lambda: list(filter(is_match, listed))) if search else listed)
 
 
-@endpoint("GET", "/v1/silences/preview", role="responder", query=("pattern", "exact", "label*"))
+@endpoint("GET", "/v1/silences/preview", role="responder", query=("pattern", "exact", "label*", "ending"))
 async def preview_silence(context: ApiContext, http: Http) -> SilencePreview:
-    """Show what a silence would cover, without saving it."""
+    """Show what a silence would cover, without saving it. `ending` selects a stored one by its ID instead."""
     query = http.query_params
+    if "ending" in query:
+        return await _preview_end(context, _stored(context, query["ending"]))
     request = NewSilence(query.get("pattern", ""), 0, exact=is_set(http, "exact"), labels=tuple(query.getlist("label")))
     silence, coverage = await _draft(context, request)
     pattern = request.pattern if request.exact else silence.glob
     return SilencePreview(silence.pattern, pattern, silence.labels, coverage, NO_MATCH if coverage.is_empty else "")
+
+
+async def _preview_end(context: ApiContext, silence: Silence) -> SilencePreview:
+    now = context.clock.now().wall
+    stored = context.controller.state.alert_controls.silences.values()
+    active = [item for item in stored if item.state_at(now) == "active"]
+    plant = await known_plant(context)
+    return await asyncio.to_thread(
+        lambda: SilencePreview("", "", (), plant.coverage(silence), "", plant.still_silenced(silence, active))
+    )
+
+
+def _stored(context: ApiContext, id: str) -> Silence:
+    if (silence := context.controller.state.alert_controls.silences.get(id)) is None:
+        hint = "list IDs with `hw alert silences`"
+        raise NotFound(f"cannot find the silence {id[:80]!r}", hint=hint, code="no_silence")
+    return silence
 
 
 @endpoint("POST", "/v1/silences", role="responder", body=NewSilence)
@@ -177,11 +200,8 @@ def _selecting(context: ApiContext, pattern: str, labels: tuple[str, ...], *, is
 async def end_silence(context: ApiContext, http: Http) -> StoredSilence:
     """End or cancel a silence."""
     by, _ = await author_and_note(http, (await body_of(http, SilenceEnd)).by, "")
-    id, now = http.path_params["id"], context.clock.now().wall
-    if (silence := context.controller.state.alert_controls.silences.get(id)) is None:
-        raise NotFound(
-            f"cannot find the silence {id[:80]!r}", hint="list IDs with `hw alert silences`", code="no_silence"
-        )
+    silence = _stored(context, http.path_params["id"])
+    now = context.clock.now().wall
     if context.alerts.replication.scope not in ("", silence.node):
         raise Refused("cannot end a silence of the whole cluster on an edge node", hint="run the command on a server")
     warning = ""

@@ -60,7 +60,7 @@ DESCRIPTIONS = {
     "DELETE /v1/secrets/{name}/nodes/{node}": Description("secret rm"),
     "PUT /v1/shares/{node}": Description("node drain", "", "draining"),
     "POST /v1/shares/{node}/accepted": Description("node accept"),
-    "POST /v1/silences": Description("alert silence", "pattern", "duration_s note"),
+    "POST /v1/silences": Description("alert silence", "pattern labels", "from_at duration_s note"),
     "POST /v1/silences/{id}": Description("alert unsilence"),
     "DELETE /v1/stages/incidents": Description("incident ack", "stage"),
     "PUT /v1/store/{key:path}": Description("store put"),

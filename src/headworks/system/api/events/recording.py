@@ -20,6 +20,7 @@ from headworks.errors import Conflict, Refused
 from headworks.foundation.http_client import ORIGIN_HEADER, REQUEST_KEY_HEADER, SEEN_AT_HEADER
 from headworks.foundation.redact import Redactor
 from headworks.host.pending_changes import PendingChange
+from headworks.model.alarms.controls import TIME_MAX
 from headworks.model.changes import ChangeRecord, Origin, SettingChange
 from headworks.model.specs import PlatformSpec
 from headworks.names import app_of, instance_of
@@ -194,6 +195,8 @@ class _Call:
         if name == "*":
             return list(self._fields)
         value = self._http.query_params.getlist(name) if name in self._declared.query else self._declared_field(name)
+        if name.endswith("_at") and isinstance(value, int | float) and 0 <= value <= TIME_MAX:
+            return [time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(value))]
         items = value if isinstance(value, list) else [] if value in (None, "", {}) else [value]
         return [item if isinstance(item, str) else msgspec.json.encode(item).decode() for item in items]
 
@@ -201,6 +204,8 @@ class _Call:
         record, path = self._record, self._http.path_params
         subjects = (word for name in self._description.subjects.split() for word in self._words(name))
         record.subjects = [*path.values(), *subjects]
+        if record.action == "alert silence" and record.subjects[1:] and record.subjects[0] == "*":
+            del record.subjects[0]  # the labels select the devices
         details = {name: self._words(name) for name in self._description.details.split()}
         record.details = " ".join(f"{name}={','.join(words)}" for name, words in details.items() if words)
         if isinstance(args := self._declared_field("args"), dict):

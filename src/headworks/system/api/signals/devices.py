@@ -136,8 +136,13 @@ async def devices(context: ApiContext, http: Http) -> Devices:
     offset = int(number(http, "offset", 0, OFFSET_MAX))
     page = slice(offset, offset + int(number(http, "limit", PAGE, PAGE_MAX)))
     chosen = _filter_of(http)._replace(redactor=await redactor_for(context, http))
+    causes = _causes(context)
+    if chosen.search and (spec := context.controller.state.spec):
+        stages = (unit.stage for unit in spec.units.values() if unit.stage)
+        rule_topics = {stage.rule.name: stage.source for stage in stages if stage.rule}
+        chosen = chosen._replace(alert_words=causes.alert_words(table, rule_topics))
     listed, total, states, labels = select(table, chosen, page)
-    listed = list(map(_causes(context).explain, listed))
+    listed = list(map(causes.explain, listed))
     return Devices(listed, total, table.evicted, context.clock.now().wall, states, labels)
 
 
