@@ -340,6 +340,7 @@ class DeviceGroup(TypedDict):
     keys: list[str]
     count: int
     values: dict[str, list[str]]
+    prefix: str
 
 class DeviceReading(TypedDict):
     field: str
@@ -1113,6 +1114,7 @@ class SilencePreview(TypedDict):
     labels: list[str]
     coverage: Coverage
     warning: str
+    still_silenced: Covered | None
     schema: str
 
 class SilenceShape(TypedDict):

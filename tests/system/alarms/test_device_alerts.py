@@ -98,6 +98,22 @@ def test_each_failed_device_is_reported_acknowledged_and_silenced_on_its_own() -
 
 
 @pytest.mark.slow
+def test_the_alarm_of_a_retired_device_ends_although_it_is_still_polled() -> None:
+    with modbus_fleet(2) as fleet, http_server() as receiver, site() as here:
+        write_list(here, fleet)
+        here.up(PUMPS + alerts(receiver, "high: {topic: a, when: 'bar >= 0'}"))
+        wait_for(lambda: "rule:high:pump-0" in raised(receiver))
+        fleet.garbage = {0: GARBAGE}
+        wait_for(lambda: f"{PUMP}0" in open_alerts(here))
+        assert "which resolves rule:high:pump-0\n" in here.hw("alert", "retire", "pump-0").good().out
+        wait_for(lambda: "rule:high:pump-0" not in open_alerts(here))
+        wait_for(lambda: "retired" in here.hw("alert", "history", "rule:high:pump-0", "--json").out)
+        assert f"{PUMP}0" in open_alerts(here)
+        fleet.garbage = {}
+        wait_for(lambda: "rule:high:pump-0" in open_alerts(here))
+
+
+@pytest.mark.slow
 def test_the_console_shows_the_last_value_the_gateway_and_the_silence_of_a_dead_device() -> None:
     with modbus_fleet(2) as fleet, http_server() as receiver, site() as here, chromium() as browser:
         write_list(here, fleet)
