@@ -76,6 +76,10 @@ def test_each_failed_device_is_reported_acknowledged_and_silenced_on_its_own() -
         assert pump["gateway"] == f"127.0.0.1:{fleet.ports[4]}"
         assert [item["value"] for item in pump["last_readings"]] == [item["value"] for item in polled["readings"]]
         assert re.search("since .*; last bar .*; silenced by", here.hw("values", "devices", "pump-3", "-o", "wide").out)
+        assert "acknowledged by" in here.hw("alert", "ack", gateway.replace("main/", "")).good().out
+        here.hw("alert", "ack", gateway, "--release").good()
+        found = Client(here.home).call("GET", "/v1/devices?search=unacknowledged")["devices"]
+        assert [device["key"] for device in found] == ["pump-1", "pump-4", "spare"]
         text = next(post.body["text"] for post in receiver.posts if "device pump-1 is disc" in post.body["text"])
         assert re.search(r"line: 2\n  since 20", text) and "hw " not in text
         assert "pump-1.bar is disconnected" in here.hw("values", "get", "pump-1.bar").good().err
@@ -86,9 +90,27 @@ def test_each_failed_device_is_reported_acknowledged_and_silenced_on_its_own() -
         assert open_alerts(here)[f"{PUMP}0"]["taken_by"]
         wait_for(lambda: f"{PUMP}1" not in open_alerts(here))
         assert Client(here.home).call("GET", "/v1/devices?key=pump-0")["devices"][0]["last_readings"]
+        lasting = Client(here.home).call("POST", "/v1/retirements", {"key": "pump-0"})
+        assert not lasting["alerts"] and "pumps keeps reporting the failure of pump-0" in lasting["warnings"][0]
         retired = Client(here.home).call("POST", "/v1/retirements", {"key": "pump-4", "last_at": polled["at"]})
         assert retired["warnings"] == ["pump-4 has sent a record in the meantime, and returns with its next one"]
         assert "acknowledged by" in here.hw("alert", "ack", "pump-1").good().out, "it has ended unacknowledged"
+
+
+@pytest.mark.slow
+def test_the_alarm_of_a_retired_device_ends_although_it_is_still_polled() -> None:
+    with modbus_fleet(2) as fleet, http_server() as receiver, site() as here:
+        write_list(here, fleet)
+        here.up(PUMPS + alerts(receiver, "high: {topic: a, when: 'bar >= 0'}"))
+        wait_for(lambda: "rule:high:pump-0" in raised(receiver))
+        fleet.garbage = {0: GARBAGE}
+        wait_for(lambda: f"{PUMP}0" in open_alerts(here))
+        assert "which resolves rule:high:pump-0\n" in here.hw("alert", "retire", "pump-0").good().out
+        wait_for(lambda: "rule:high:pump-0" not in open_alerts(here))
+        wait_for(lambda: "retired" in here.hw("alert", "history", "rule:high:pump-0", "--json").out)
+        assert f"{PUMP}0" in open_alerts(here)
+        fleet.garbage = {}
+        wait_for(lambda: "rule:high:pump-0" in open_alerts(here))
 
 
 @pytest.mark.slow
