@@ -47,6 +47,7 @@ ENTRY_POINTS = {
     "headworks/operations/hosted_store/dump.py": "the etcd and zookeeper recipes start it",
     "headworks/operations/services/member.py": "the system process starts it",
     "headworks/system/proxy/acme_order.py": "the system process starts it",
+    "headworks/operations/topics/redrive.py": "the system process starts it",
     "headworks/recipes/etcd/member.py": "its recipe starts it",
     "headworks/recipes/kafka/alive.py": "its recipe starts it",
     "headworks/recipes/keepalived/member.py": "its recipe starts it",
