@@ -17,14 +17,14 @@ With CONSOLE_BEHIND_NGINX=1, also set nightly, each tab reaches the console unde
 
 import os
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import Literal, NamedTuple
 from urllib.parse import urlsplit
 
 import pytest
-from playwright.sync_api import Browser, Page, ViewportSize, expect, sync_playwright
+from playwright.sync_api import Browser, Page, Route, ViewportSize, expect, sync_playwright
 
 from support.accessibility import axe_core, barriers
 from support.console_nginx import through_nginx
@@ -170,3 +170,18 @@ def new_tab(browser: Browser, link: str, *, width: int = 1400, theme: str = "lig
     tab.page.goto(link)
     tab.page.locator("main h1").first.wait_for()
     return tab
+
+
+def intercept(page: Page, handle: Callable[[Route], None]) -> None:
+    """Handle the next change that the page sends. Only changes have a request ID."""
+    is_pending = True
+
+    def route_request(route: Route) -> None:
+        nonlocal is_pending
+        if is_pending and "idempotency-key" in route.request.headers:
+            is_pending = False
+            handle(route)
+        else:
+            route.fallback()
+
+    page.route("**/api/**", route_request)

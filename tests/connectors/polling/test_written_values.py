@@ -84,7 +84,7 @@ def test_a_reading_can_be_written_back(protocol, scaling, data):
             reading = codec.polled.reading(codec.decode(data))
         except ValueError:  # NaN
             continue
-        if scaling and len(codec.encode(codec.decode(data))) == 8:
+        if scaling and (codec.polled.point.type is float or len(codec.encode(codec.decode(data))) == 8):
             continue  # the reading is already rounded, so the nearest raw value may not fit or scale to it
         assert is_same(written_reading(codec, reading), reading), kind
 

@@ -92,8 +92,6 @@ def test_each_failed_device_is_reported_acknowledged_and_silenced_on_its_own() -
         assert Client(here.home).call("GET", "/v1/devices?key=pump-0")["devices"][0]["last_readings"]
         lasting = Client(here.home).call("POST", "/v1/retirements", {"key": "pump-0"})
         assert not lasting["alerts"] and "pumps keeps reporting the failure of pump-0" in lasting["warnings"][0]
-        retired = Client(here.home).call("POST", "/v1/retirements", {"key": "pump-4", "last_at": polled["at"]})
-        assert retired["warnings"] == ["pump-4 has sent a record in the meantime, and returns with its next one"]
         assert "acknowledged by" in here.hw("alert", "ack", "pump-1").good().out, "it has ended unacknowledged"
 
 
@@ -103,6 +101,7 @@ def test_the_alarm_of_a_retired_device_ends_although_it_is_still_polled() -> Non
         write_list(here, fleet)
         here.up(PUMPS + alerts(receiver, "high: {topic: a, when: 'bar >= 0'}"))
         wait_for(lambda: "rule:high:pump-0" in raised(receiver))
+        assert "it still responds to polls" in here.hw("alert", "retire", "pump-0").err
         fleet.garbage = {0: GARBAGE}
         wait_for(lambda: f"{PUMP}0" in open_alerts(here))
         assert "which resolves rule:high:pump-0\n" in here.hw("alert", "retire", "pump-0").good().out

@@ -16,7 +16,7 @@ from headworks.model.scheduling.triggers import OnStart
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
-from support.browser import Tab, new_tab
+from support.browser import Tab, intercept, new_tab
 from support.cli import site
 from support.platform import Platform
 from support.waiting import wait_for
@@ -205,10 +205,7 @@ ACTIONS = {
     "resume deployment": Action("Resume deployment", "upgrade", lambda plant: plant.deployment(is_paused=True)),
     "cancel deployment": Action("Cancel deployment", "upgrade", Plant.deployment),
 }
-IN_GATE = ("acknowledge", "run")
-CASES = [
-    pytest.param(action, id=name, marks=() if name in IN_GATE else pytest.mark.slow) for name, action in ACTIONS.items()
-]
+CASES = [pytest.param(action, id=name) for name, action in ACTIONS.items()]
 
 
 @pytest.fixture(scope="module")
@@ -246,21 +243,6 @@ def open_dialog(plant: Plant, tab: Tab, action: Action) -> tuple[Locator, str]:
         dialog.get_by_role("textbox", name=action.field).fill(text)
     expect(dialog.locator("button.first")).to_be_enabled()
     return dialog, text
-
-
-def intercept(page: Page, handle: Callable[[Route], None]) -> None:
-    """Handle the next change that the page sends. Only changes have a request ID."""
-    is_pending = True
-
-    def route_request(route: Route) -> None:
-        nonlocal is_pending
-        if is_pending and "idempotency-key" in route.request.headers:
-            is_pending = False
-            handle(route)
-        else:
-            route.fallback()
-
-    page.route("**/api/**", route_request)
 
 
 def expect_result(page: Page) -> None:
@@ -333,7 +315,6 @@ def test_an_action_is_refused_if_another_person_was_first(plant: Plant, tab: Tab
     assert plant.changes_by_ann(action.recorded) == before + action.is_addition
 
 
-@pytest.mark.slow
 def test_the_arguments_of_a_run_are_shown_passed_and_audited(plant: Plant, tab: Tab) -> None:
     dialog, _ = open_dialog(plant, tab, ACTIONS["run"])
     dialog.get_by_text("With arguments").click()
@@ -350,7 +331,6 @@ def test_the_arguments_of_a_run_are_shown_passed_and_audited(plant: Plant, tab: 
     assert "hunter22" not in json.dumps(change)
 
 
-@pytest.mark.slow
 def test_bulk_dialogs_name_their_side_effects(plant: Plant, tab: Tab) -> None:
     plant.unit("web", "unhold")
     plant.schedules("resume")

@@ -2,14 +2,17 @@
 
 import socket
 import struct
+import time
 
-from playwright.sync_api import Browser, expect
+import pytest
+from playwright.sync_api import Browser, Route, expect
 
 from headworks.client import Client
-from support.browser import Tab, agree, new_tab
+from support.browser import Tab, agree, intercept, new_tab
 from support.cli import Site, site
 from support.libmodbus_server import libmodbus_server
 from support.ports import free_port
+from support.waiting import wait_for
 from support.writes import SETPOINT, stage_on, wait_until_writable
 
 DASHBOARD = """
@@ -68,3 +71,42 @@ def test_a_controller_changes_a_setpoint(browser: Browser) -> None:
             expect(dialog).to_contain_text("instead of 74.5")
             assert not tab.errors()
         assert [write.values for write in device.writes()] == [[745], [750]]
+
+
+@pytest.mark.slow
+def test_a_change_is_written_once_or_not_at_all(browser: Browser) -> None:
+    with libmodbus_server(holding={SETPOINT: 730}) as device, site() as here:
+        here.up(stage_on(device.port))
+        wait_until_writable(here)
+        tab = tab_of(here, browser, "cleo", "controller")
+        page = tab.page
+        dialog = page.locator("dialog:not(.login)")
+
+        def write(value: str, handle) -> None:
+            page.get_by_role("button", name="Change setpoint of pasteur").dblclick()
+            page.get_by_label("New value").fill(value)
+            intercept(page, handle)
+            dialog.get_by_role("button", name="Write", exact=True).dblclick()
+
+        def lose_request_until_it_is_late(route: Route) -> None:
+            wait_for(lambda: time.time() > route.request.post_data_json["not_after"], "the deadline")
+            route.abort()
+
+        def lose_response(route: Route) -> None:
+            route.fetch()
+            route.abort()
+
+        def end_login(route: Route) -> None:
+            here.hw("access", "rm", "cleo").good()
+            route.continue_()
+
+        with page.context:
+            tab.open("devices")
+            write("74", lose_request_until_it_is_late)
+            expect(dialog).to_contain_text("Refused: nothing was changed")
+            dialog.get_by_role("button", name="Close").click()
+            write("75", lose_response)
+            expect(page.get_by_role("log")).to_contain_text("Confirmed: setpoint of pasteur is 75 °C")
+            write("76", end_login)
+            expect(page.get_by_role("dialog", name="Log in")).to_contain_text("was not carried out")
+        assert [entry.values for entry in device.writes()] == [[750]]

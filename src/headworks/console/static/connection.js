@@ -71,7 +71,10 @@ function resume() {
   tell("reconnected");
 }
 
+let logins = 0;
+
 async function call(path, options) {
+  const login = logins;
   let answer;
   try {
     answer = await fetch(path, { credentials: "same-origin", signal: AbortSignal.timeout(ANSWER_MS), ...options });
@@ -86,7 +89,7 @@ async function call(path, options) {
   }
   if (answer.ok) return body;
   const fault = new Fault({ message: `The console returned HTTP status ${answer.status}.`, ...body, status: answer.status });
-  if (fault.status === 401) forgetSession();
+  if (fault.status === 401 && login === logins) forgetSession(); // a late response to an earlier login does not end this one
   throw fault;
 }
 
@@ -119,6 +122,7 @@ export async function loadMe(me = null) {
 }
 export async function logIn(secret) {
   const me = await call("session", { method: "POST", body: JSON.stringify({ secret }) });
+  logins++;
   if (known.me) forgetSession(); // the link may be another person's
   await loadMe(me);
   connect();

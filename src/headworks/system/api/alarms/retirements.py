@@ -57,17 +57,29 @@ async def retire(context: ApiContext, http: Http) -> RetiredDevice:
     if sum(now < item.at + RETIREMENT_S for item in state.alert_controls.retirements.values()) >= CONTROLS_MAX:
         text = f"cannot retire more than {CONTROLS_MAX:,} devices in {span(RETIREMENT_S)}"
         raise Refused(text, hint="set `forget_after` in the rules")
+    _refuse_if_responding(context, body.key)
     retirement = Retirement(secrets.token_hex(6), body.key, now, by, note, context.alerts.replication.scope)
     polling = [name for name, stage in context.unit_data.devices.stages.items() if body.key in stage.status.faults]
     alerts = [id for id in state.alerts if body.key in (split_alarm_id(id)[1], split_device_id(id)[1])]
     warnings = await _warnings(context, body, has_alerts=bool(alerts))
     warnings += [
-        f"{short(name)} keeps reporting the failure of {body.key} until you delete it from the stage's devices"
+        f"{short(name)} keeps reporting the failure of {body.key} until you delete it from the stage's devices "
+        "and retire it again"
         for name in polling
     ]
     alerts = [id for id in alerts if split_device_id(id)[0] not in polling]
     unreachable = await context.alerts.replication.publish(AlertControlsChanged(retirements=(retirement,)))
     return RetiredDevice(body.key, alerts, unreachable, warnings)
+
+
+def _refuse_if_responding(context: ApiContext, key: str) -> None:
+    """A polled device would return at once, so its alarms would only lose their acknowledgements."""
+    table = context.unit_data.devices
+    for device in select(table, DeviceFilter(keys=[key]), slice(PAGE)).devices:
+        status = table.stages[device.stage].status
+        if device.key == key and device.state == "good" and status.is_exhaustive and not status.reports_changes:
+            hint = f"delete it from the devices of {short(device.stage)} first, or silence it"
+            raise Refused(f"cannot retire {key}: it still responds to polls", hint=hint, code="responding")
 
 
 async def _warnings(context: ApiContext, body: NewRetirement, *, has_alerts: bool) -> list[str]:

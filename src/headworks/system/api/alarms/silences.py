@@ -31,6 +31,7 @@ from headworks.system.api.alarms.alerts import author_and_note, original_id
 from headworks.system.api.alarms.known_plant import known_plant
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
+from headworks.system.api.events.recording import attach_details
 from headworks.system.api.redacted import redactor_for
 from headworks.system.api.request_body import body_of, is_set
 
@@ -201,6 +202,7 @@ async def end_silence(context: ApiContext, http: Http) -> StoredSilence:
     """End or cancel a silence."""
     by, _ = await author_and_note(http, (await body_of(http, SilenceEnd)).by, "")
     silence = _stored(context, http.path_params["id"])
+    attach_details(silence.pattern)
     now = context.clock.now().wall
     if context.alerts.replication.scope not in ("", silence.node):
         raise Refused("cannot end a silence of the whole cluster on an edge node", hint="run the command on a server")

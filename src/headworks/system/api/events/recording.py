@@ -103,6 +103,12 @@ def attach_plan(settings: list[SettingChange]) -> None:
         record.plan = settings
 
 
+def attach_details(text: str) -> None:
+    """Describe the change in progress, if any, with a fact that its request does not contain."""
+    if (record := _current.get(None)) is not None:
+        record.details = text
+
+
 async def take_over_change() -> ChangeRecord:
     """Return the record of the change in progress, which the handler must now store itself."""
     await _current_call.get().stand_down()
