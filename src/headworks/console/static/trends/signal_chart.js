@@ -15,7 +15,7 @@ import { axesOf, COLOURS, colourName, Painter } from "./painter.js";
 import { stateColours } from "./state_colours.js";
 import { arrange, axisOf, earlierLine, extremesOf, numberText, PRESUMED, presumptionText, readAt } from "./traces.js";
 
-const TICK_SPACING_PX = 100;
+const TICK_SPACING_PX = 84;
 const NARROW_PX = 600; // a narrower chart has two axes per lane
 const READOUT_PX = 340; // with this much room, it leaves the time before the cursor visible
 const READOUT_ROWS_MAX = 22; // per column
