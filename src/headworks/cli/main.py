@@ -97,7 +97,7 @@ COMMANDS: dict[str, dict[str, tuple[str, str]]] = {
         "report": ("report", "Show, export or send totals per shift, day or month."),
         "plugin": ("plugin", "Install, list and remove plugins for stages."),
         "schema-registry": ("schema_registry", "Serve a schema registry for Kafka clients."),
-        "values": ("values", "List devices, and show or set live values."),
+        "values": ("values", "List devices and write to them, and show or set live values."),
         "store": ("store", "Read and write the key-value store."),
     },
     "Cluster": {

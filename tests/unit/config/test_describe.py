@@ -75,10 +75,10 @@ def test_the_schema_walk_finds_the_models() -> None:
 @pytest.mark.parametrize("shape", SHAPES, ids=lambda shape: shape.__name__)
 def test_every_key_is_described_and_appears_in_the_example(shape: type[Section]) -> None:
     shown = {key for name in FILES for key in keys(plain(document(name)))}
-    shown |= {"image", "entrypoint", "mounts", "devices", "shm_size", "fields", "hosts", "tags", "outbound"}
-    in_comments = ("UnitLimits", "ContainerMount", "Backup", "OutboundConnections", "AcmeSettings")
+    shown |= {"image", "entrypoint", "mounts", "devices", "shm_size", "fields", "hosts", "tags", "writable", "outbound"}
+    in_comments = ("UnitLimits", "ContainerMount", "Backup", "OutboundConnections", "AcmeSettings", "Writable")
     if shape.__name__ in in_comments:  # so that the example runs anywhere
-        shown |= set((EXAMPLE / "platform.yaml").read_text().replace(":", " ").split())
+        shown |= set((EXAMPLE / "platform.yaml").read_text().replace(":", " ").replace("{", " ").split())
     for name, field in fields_of(shape).items():
         assert field.description and field.description.endswith("."), f"{shape.__name__}.{name} has no description"
         # These appear in the example in their short form: `ready: spawned`, `trigger: on-start`.
