@@ -39,7 +39,7 @@ _KEY_COLUMN = re.compile(r"\bas\s+\W?key\b", re.IGNORECASE)
 
 
 class LiveSourceDelivery(Delivery):
-    """`running.py` reports `missed` and `advice`, and calls `report_devices`."""
+    """`running.py` reports `missed` and `advice`, and calls `device_update`."""
 
     def __init__(self, name: str, ends: Ends, transform: Transform, route: Route) -> None:
         super().__init__(name, ends, transform)
@@ -71,8 +71,8 @@ class LiveSourceDelivery(Delivery):
         """Whether a warning only sums up devices that have conditions of their own."""
         return bool(warning) and warning in self._live_source.device_warnings
 
-    def report_devices(self) -> None:
-        """Send the source's status and the new records. The gaps that a filter leaves say nothing about a device."""
+    def device_update(self) -> bytes:
+        """The source's status and the new records, if they are due. A filter's gaps say nothing about a device."""
         source = self._live_source
         status, (connected_s, recovery) = source.status(), source.connection
         delayed = source.delayed_keys()
@@ -90,7 +90,7 @@ class LiveSourceDelivery(Delivery):
                 is_delayed=may_be_any_device,
             )
         )
-        self.feed.send()
+        return self.feed.due_update()
 
     def _blockage(self) -> str:
         since = self._busy_since

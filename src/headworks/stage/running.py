@@ -10,12 +10,14 @@ import os
 import time
 from collections.abc import Callable, Sequence
 from contextlib import closing
+from math import inf
 
 import msgspec
 
 from headworks.connector_api.registry import parse_address
 from headworks.errors import Error, Refused
 from headworks.model.report_limits import DETAIL_MAX
+from headworks.model.stage.reports import StageReceipt, StageReport, TargetCounts
 from headworks.model.stage.specs import (
     ARCHIVE_BEHIND_STATUS,
     STAGE_VARIABLE,
@@ -26,7 +28,7 @@ from headworks.model.stage.specs import (
 )
 from headworks.native import signals
 from headworks.native.clocks import reload_time_zone
-from headworks.native.polling import is_readable, ready
+from headworks.native.polling import ready
 from headworks.native.timed_waits import use_monotonic_waits
 from headworks.records.sql.advice import split_advice
 from headworks.records.sql.statements import stage_query_problem
@@ -35,12 +37,12 @@ from headworks.stage.assemble import deliveries_of
 from headworks.stage.delivery import IDLE_S_MAX, Delivery, Progress
 from headworks.stage.live_delivery import LiveSourceDelivery
 from headworks.stage.pollable_event import PollableEvent
+from headworks.stage.report_round import Member, ReportRound
 from headworks.stage.run_context import current_run
 from headworks.stage.tick.seat import Seat
-from headworks.stage.watchdog import Watchdog
+from headworks.stage.watchdog import INTERVAL_S_MIN, Watchdog
 from headworks.unit.calls import variable
 
-REPORT_S = 1.0
 SHARED_COUNTS_S = 60.0  # between the own reports of counts that are also reported jointly
 END_S = 8.0  # for the batches that are being written; less than the usual `stop.grace`
 
@@ -52,7 +54,7 @@ def run_in_own_process(fallback: str) -> int:
     tune_garbage_collector()
     use_monotonic_waits()
     stopping = PollableEvent()
-    return run_stage(stopping, lambda: signals.on_stop(stopping.set, stopping.write_fd), fallback)
+    return run_stage(stopping, ReportRound(), lambda: signals.on_stop(stopping.set, stopping.write_fd), fallback)
 
 
 def tune_garbage_collector() -> None:
@@ -62,7 +64,9 @@ def tune_garbage_collector() -> None:
     gc.enable()
 
 
-def run_stage(stopping: PollableEvent, before_start: Callable[[], None] = lambda: None, fallback: str = "") -> int:
+def run_stage(
+    stopping: PollableEvent, reports: ReportRound, before_start: Callable[[], None] = lambda: None, fallback: str = ""
+) -> int:
     """Run until `stopping` is set, and return the exit status. Threads that are stuck may still be alive then."""
     try:
         spec = settings()
@@ -72,27 +76,17 @@ def run_stage(stopping: PollableEvent, before_start: Callable[[], None] = lambda
         return 1
     before_start()
     watchdog = Watchdog()  # before a program inherits its variables
-    active = PollableEvent()
-    for delivery in deliveries:
-        delivery.on_active = active.set
-        if isinstance(delivery, LiveSourceDelivery):
-            delivery.offer_writes()
     seats = [Seat(delivery, stopping) for delivery in deliveries]
-    for seat in seats:
-        seat.start()
-    with closing(watchdog):
+    with closing(watchdog), reports.joined(Reporter(deliveries, spec, fallback)) as member:
+        for delivery in deliveries:
+            delivery.on_active = member.activate
+            if isinstance(delivery, LiveSourceDelivery):
+                delivery.offer_writes()
+        for seat in seats:
+            seat.start()
         watchdog.feed()
         current_run().unit.ready()
-        reporter = Reporter(deliveries, spec, fallback)
-        while not is_readable(stopping, REPORT_S):
-            active.clear()
-            is_idle = all(delivery.announces_news for delivery in deliveries)
-            reporter.send()
-            watchdog.feed()
-            incidents.send_pending()
-            memory.send_pending()
-            if is_idle:
-                ready([stopping, active], timeout_s=IDLE_S_MAX)
+        _attend(member, reports, watchdog, stopping)
     deadline = time.monotonic() + END_S
     for seat in seats:
         seat.stop()
@@ -103,6 +97,21 @@ def run_stage(stopping: PollableEvent, before_start: Callable[[], None] = lambda
             delivery.report_stop()
     incidents.flush()
     return _exit_status(deliveries)
+
+
+def _attend(member: Member, reports: ReportRound, watchdog: Watchdog, stopping: PollableEvent) -> None:
+    """Send the heartbeats, and the requests that could delay the reports of other stages, until the stage stops."""
+    while True:
+        wait_s = IDLE_S_MAX if member.reporter.is_idle else INTERVAL_S_MIN
+        if stopping.fileno() in ready([stopping, member.attention], timeout_s=wait_s):
+            return
+        member.attention.clear()
+        if member.failure is not None:
+            raise member.failure
+        if reports.is_reporting(member):
+            watchdog.feed()
+        incidents.send_pending()
+        memory.send_pending()
 
 
 def _exit_status(deliveries: Sequence[Delivery]) -> int:
@@ -134,13 +143,20 @@ def instance() -> int:
 
 
 class Reporter:
-    """Sends changes of the status line (`hw ps`, `hw status`, `hw why`) and counters (`hw topic lag`, metrics)."""
+    """Sends changes of the status line (`hw ps`, `hw status`, `hw why`) and counters (`hw topic lag`, metrics).
+
+    See `StageReporter`. A change of state goes over the stage's channel at once. Counts and devices join the round.
+    """
 
     def __init__(self, deliveries: Sequence[Delivery], spec: StageSpec, fallback: str) -> None:
         self._deliveries = deliveries
         self._unit = current_run().unit
         self._sent: str | None = None  # the platform may still have a status from an earlier worker
-        self._targets_sent_at = 0.0
+        self._targets_sent_at = -inf
+        self._token = variable("HEADWORKS_TOKEN") if variable("HEADWORKS_SOCKET") else ""
+        self._live = [delivery for delivery in deliveries if isinstance(delivery, LiveSourceDelivery)]
+        self._report = StageReport(self._token)  # the last one
+        self._counts: list[TargetCounts] = []  # that the platform has
         name = spec.position_name(variable("HEADWORKS_APP"), variable("HEADWORKS_UNIT"))
         source, targets = parse_address(spec.source).name, map(parse_address, spec.targets)
         self._targets = [
@@ -148,8 +164,35 @@ class Reporter:
             for target in targets
         ]
 
-    def send(self) -> None:
-        """Send the state of all deliveries if it has changed."""
+    @property
+    def is_idle(self) -> bool:
+        return all(delivery.announces_news for delivery in self._deliveries)
+
+    @property
+    def has_requests(self) -> bool:
+        run = current_run()
+        return bool(run.incidents.texts or run.facts.pending)
+
+    def collect(self) -> StageReport | None:
+        self._send_status()
+        counts = self._changed_counts()
+        devices = b"".join(delivery.device_update() for delivery in self._live)  # a live source has one target
+        self._report = StageReport(self._token, counts, devices)
+        return self._report if self._token and (counts or devices) else None
+
+    def confirm(self, receipt: StageReceipt) -> None:
+        if receipt.has_counts:
+            self._counts = self._report.targets
+        if receipt.devices is not None:
+            self._live[0].feed.confirm(receipt.devices)
+
+    def send_separately(self) -> None:
+        if self._report.targets:
+            self._send_targets(list(map(TargetCounts.applied_to, self._report.targets, self._targets)))
+        if self._report.devices:
+            self._live[0].feed.post(self._report.devices)
+
+    def _send_status(self) -> None:
         now = time.time()
         lines = [
             line
@@ -160,23 +203,35 @@ class Reporter:
         if text != self._sent:
             self._unit.status(text)
             self._sent = text
+
+    def _changed_counts(self) -> list[TargetCounts]:
+        """The counts for the round. Any other change of the targets is sent here."""
         targets = [
             _updated(previous, delivery) for previous, delivery in zip(self._targets, self._deliveries, strict=True)
         ]
-        if targets != self._targets and not self._is_reported_jointly(targets):
-            self._targets = targets
-            self._targets_sent_at = time.monotonic()
-            self._unit.talker.put(lambda outbox: outbox.state("targets", targets=msgspec.to_builtins(targets)))
-        for delivery in self._deliveries:
-            if isinstance(delivery, LiveSourceDelivery):
-                delivery.report_devices()
+        if targets != self._targets and not self._has_only_new_counts(targets):
+            self._send_targets(targets)
+        counts = _counts_of(targets)
+        if counts == self._counts or all(delivery.shares_reports for delivery in self._deliveries):
+            return []
+        self._unit.talker.amend("targets", targets=msgspec.to_builtins(targets))
+        return counts
 
-    def _is_reported_jointly(self, targets: Sequence[TargetState]) -> bool:
-        """Whether only the fields of a shared report have changed."""
-        is_shared = all(delivery.shares_reports for delivery in self._deliveries)
-        if not is_shared or time.monotonic() - self._targets_sent_at >= SHARED_COUNTS_S:
+    def _send_targets(self, targets: list[TargetState]) -> None:
+        self._targets = targets
+        self._counts = _counts_of(targets)
+        self._targets_sent_at = time.monotonic()
+        self._unit.talker.put(lambda outbox: outbox.state("targets", targets=msgspec.to_builtins(targets)))
+
+    def _has_only_new_counts(self, targets: Sequence[TargetState]) -> bool:
+        """Whether a joint report can carry the change."""
+        if time.monotonic() - self._targets_sent_at >= SHARED_COUNTS_S:
             return False
         return list(map(_without_counts, targets)) == list(map(_without_counts, self._targets))
+
+
+def _counts_of(targets: Sequence[TargetState]) -> list[TargetCounts]:
+    return [TargetCounts(target.delivered, target.counts) for target in targets]
 
 
 def _without_counts(target: TargetState) -> TargetState:

@@ -1,7 +1,7 @@
 """The heartbeats by which a stage shows the boot process that it is running.
 
-They accompany its status reports, so the platform restarts a stage whose report has become stale. A delivery that is
-stuck in one step does not stop them, because the report itself shows that.
+They stop when its status reports do (`report_round.py`), so the platform restarts a stage whose report has become
+stale. A delivery that is stuck in one step does not stop them, because the report itself shows that.
 """
 
 import os

@@ -37,6 +37,7 @@ from headworks.native.timed_waits import use_monotonic_waits
 from headworks.stage import worker_threads
 from headworks.stage.placeholder import NUMBER, RESTART, START, receive_exactly
 from headworks.stage.pollable_event import PollableEvent
+from headworks.stage.report_round import ReportRound
 from headworks.stage.run_context import RunContext, run_context
 from headworks.stage.running import END_S, run_stage, tune_garbage_collector
 from headworks.stage.tick.ticks import Ticks
@@ -60,7 +61,10 @@ _ticks = Ticks()
 class HostedStage:
     """The stage of one placeholder. Its thread receives and runs it; the main thread relays stop and status."""
 
-    def __init__(self, connection: socket.socket, changed: PollableEvent, *, has_room: bool) -> None:
+    def __init__(
+        self, connection: socket.socket, changed: PollableEvent, reports: ReportRound, *, has_room: bool
+    ) -> None:
+        self._reports = reports
         self.connection, self.has_room, self._changed = connection, has_room, changed
         self.over = PollableEvent()
         self.is_started = self.is_stop_requested = self.is_finished = self.is_stuck = False
@@ -104,7 +108,7 @@ class HostedStage:
         importlib.invalidate_caches()  # a missing driver may have been installed meanwhile
         self.is_stuck = True  # until the opposite is known
         try:
-            self._status = run_stage(self.over)
+            self._status = run_stage(self.over, self._reports)
         except Exception:
             logging.exception("the stage has failed")
         self.over.set()
@@ -148,6 +152,7 @@ class Worker:
     def __init__(self, listener: socket.socket) -> None:
         self._listener = listener
         self._stages: list[HostedStage] = []
+        self._reports = ReportRound()
         self._changed, self._terminated = PollableEvent(), PollableEvent()
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, lambda *_: None)
@@ -178,7 +183,7 @@ class Worker:
     def _accept(self) -> None:
         with suppress(BlockingIOError):
             connection, _ = self._listener.accept()
-            self._stages.append(HostedStage(connection, self._changed, has_room=self._has_room()))
+            self._stages.append(HostedStage(connection, self._changed, self._reports, has_room=self._has_room()))
 
     def _has_room(self) -> bool:
         stages, open_files = sum(stage.has_room for stage in self._stages), len(os.listdir("/proc/self/fd"))

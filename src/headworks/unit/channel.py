@@ -88,6 +88,11 @@ class Channel:
                 put(self.outbox)
                 self._wake_thread()
 
+    def amend(self, kind: str, **fields: Any) -> None:
+        """See `Outbox.amend`. The thread keeps sleeping."""
+        with self._changed:
+            self.outbox.amend(kind, **fields)
+
     def _wake_thread(self) -> None:
         if self._thread is None:
             self._wakeup = Wakeup()

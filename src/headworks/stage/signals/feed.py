@@ -7,7 +7,7 @@ import os
 import threading
 import time
 from collections.abc import Callable, Collection, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from itertools import repeat, takewhile
 from operator import attrgetter, contains
 from typing import Any, NamedTuple, cast
@@ -15,7 +15,7 @@ from typing import Any, NamedTuple, cast
 import msgspec
 from msgspec.structs import replace
 
-from headworks.errors import Denied, Error, NotFound
+from headworks.errors import Denied, Error, NotFound, Refused
 from headworks.foundation.latest_by_name import are_too_many
 from headworks.model.signals.device_readings import (
     BYTES_MAX,
@@ -48,7 +48,7 @@ from headworks.streams.client.interface import KafkaClient
 from headworks.streams.log.record_batch import Headers, Record
 from headworks.unit.calls import Endpoint, call_once
 
-TIMEOUT_S, RETRY_S = 2.0, 1.0
+TIMEOUT_S = 2.0
 SILENCE_FRACTION = 0.1  # heartbeats slow down as a silence grows, so that each device is found overdue in time
 UNNOTICED_S = 2.0  # for which records may have been arriving before `observe` notices that an outage has ended
 _NO_CADENCE = Cadence()
@@ -126,10 +126,11 @@ class DeviceFeed:
         self._last_reading = 0  # its number
         self._lock = threading.Lock()
         self._number = self._confirmed = 0
-        self._retry_at = self._sent_at = 0.0
+        self._sent_at = 0.0
         self._active_at = now_s = clock()
         self._status = SourceStatus(started_s=now_s, connected_s=now_s)
         self._sent_status: SourceStatus | None = None
+        self._offered = now_s, self._status  # the time and the status of the last `due_update`
         self._observed_at = now_s
         self._source_connected_s = 0.0
         self._reconnection: Recovery | None = None  # of a new connection, until the outage is over
@@ -242,9 +243,8 @@ class DeviceFeed:
         )
 
     def stop(self) -> None:
-        """Make the next update the last one, and let `send` try at once."""
+        """Make the next update the last one."""
         self._status = replace(self._status, outage=STOPPED, is_stopped=True)
-        self._retry_at = 0.0
 
     def restore(self, mark: TopicMark) -> None:
         """Read the records of earlier runs for the next update. After an error, the next receipt asks again."""
@@ -294,27 +294,35 @@ class DeviceFeed:
     def _forget_batches(self, confirmed: int) -> None:
         self._unconfirmed = {after: batch for after, batch in self._unconfirmed.items() if after >= confirmed}
 
-    def send(self) -> None:
-        """Send the changes, or a heartbeat if one is due. While the system process is unavailable, they wait."""
-        endpoint, now_s = Endpoint(), self._clock()
-        if not (endpoint.path and endpoint.token) or now_s < self._retry_at:
-            return
+    def due_update(self) -> bytes:
+        """The encoded changes, or a heartbeat if one is due; otherwise empty. They remain due until `confirm`."""
+        now_s = self._clock()
         update, batches = self.batched_after(self._confirmed)
         has_news = bool(update.records or batches) or update.status != self._sent_status or self._restored is not None
         if not has_news and now_s < self._sent_at + self._heartbeat_s(now_s):
-            return
-        body = msgspec.msgpack.encode((update, batches) if batches else update)
-        try:
-            response = call_once(endpoint, "POST", PATH, body, TIMEOUT_S)
-        except Error, OSError:
-            self._retry_at = self._clock() + RETRY_S
-            return
-        receipt = msgspec.json.decode(response, type=DeviceReceipt)
+            return b""
+        self._offered = now_s, self._status
+        return msgspec.msgpack.encode((update, batches) if batches else update)
+
+    def send(self) -> None:
+        """Send the due update in a request of its own, if the system process is available."""
+        endpoint = Endpoint()
+        if endpoint.path and endpoint.token and (update := self.due_update()):
+            with suppress(Error, OSError):
+                self.post(update)
+
+    def post(self, update: bytes) -> None:
+        """Send the last `due_update`. Raises OSError or Unavailable, but ignores a rejection."""
+        with suppress(Denied, NotFound, Refused):
+            response = call_once(Endpoint(), "POST", PATH, update, TIMEOUT_S)
+            self.confirm(msgspec.json.decode(response, type=DeviceReceipt))
+
+    def confirm(self, receipt: DeviceReceipt) -> None:
+        """Note the response to the last `due_update`."""
         self._confirmed = receipt.number
         with self._lock:
             self._forget_batches(receipt.number)
-        self._sent_at = now_s
-        self._sent_status = update.status
+        self._sent_at, self._sent_status = self._offered
         if receipt.missing_since is None:
             self._restored = None
         elif self._restored is None and not (self._restoring and self._restoring.is_alive()):

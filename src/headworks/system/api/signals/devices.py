@@ -21,6 +21,7 @@ from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.redacted import redactor_for
 from headworks.system.api.request_body import content, number, unit_of
+from headworks.system.unit_data.unit_data import CallingRun
 from headworks.values import SetResult
 
 PAGE, PAGE_MAX, OFFSET_MAX = 100, 200_000, 1_000_000
@@ -213,11 +214,16 @@ async def forget_device(context: ApiContext, http: Http) -> SetResult:
 @endpoint("POST", PATH, body=bytes)
 async def report_devices(context: ApiContext, http: Http) -> DeviceReceipt:
     """Store the latest records of the calling stage."""
-    stage = names.unit_of(unit_of(context, http).instance)
+    return store_update(context, unit_of(context, http), await content(http, 2 * BYTES_MAX))
+
+
+def store_update(context: ApiContext, caller: CallingRun, data: bytes) -> DeviceReceipt:
+    """Store an encoded update of a stage's devices."""
+    stage = names.unit_of(caller.instance)
     if (spec := context.controller.state.unit(stage)) is None or spec.stage is None:
         raise NotFound("cannot store device readings: this unit is not a stage")
     try:
-        body = _decode_update(await content(http, 2 * BYTES_MAX))
+        body = _decode_update(data)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise Refused(f"cannot read the request body: {error}", code="bad_body") from None
     update, batches = body if isinstance(body, tuple) else (body, [])
