@@ -41,16 +41,15 @@ def test_usual_factors_scale_every_register_like_decimals() -> None:
             assert repr(field.reading(raw)) == repr(float(raw * Decimal(scale) + Decimal(offset)))
 
 
-class ConstantLink:
+def poll(unit: ModbusUnit, register: int) -> Any:
     """Every register has the same content."""
-
-    drain_s = 0.0
-
-    def __init__(self, register: int) -> None:
-        self._register = register
-
-    async def read(self, _device: Any, _table: str, _start: int, count: int) -> list[int]:
-        return [self._register] * count
+    steps = unit.read()
+    try:
+        request = next(steps)
+        while True:
+            request = steps.send([register] * (request.end - request.start))
+    except StopIteration as end:
+        return end.value
 
 
 def test_a_poll_has_the_results_of_the_decoder() -> None:
@@ -61,9 +60,9 @@ def test_a_poll_has_the_results_of_the_decoder() -> None:
         for option in ("", "null=none", "null=0", "null=999|-1", *(["sf=1"] if "int" in kind else []))
     ]
     fields = {text: parse_field("a", text, "") for text in (*texts, "coil 3")}
-    unit, device = ModbusUnit(fields, 125, 20), None
+    unit = ModbusUnit(fields, 125, 20)
     for register in (0, 1, 998, 999, 1000, 0x7FFF, 0x8000, 0x8001, 0xFFFE, 0xFFFF):
-        results = asyncio.run(unit.read(ConstantLink(register), device))  # type: ignore[arg-type]
+        results = poll(unit, register)
         for text, field in fields.items():
             assert repr(results[text]) == repr(decoder_of(field).decode([register] * len(range(*field.span)))), text
 
@@ -97,15 +96,16 @@ def test_a_shared_timer_fails_each_response_after_its_own_timeout() -> None:
 
     async def wait() -> None:
         loop = asyncio.get_running_loop()
-        began_at, (patient, answered, late, early) = loop.time(), (loop.create_future() for _ in range(4))
-        for response, timeout_s in ((patient, 3600), (answered, 0.01), (late, 0.05), (early, 0.02)):
-            timer.watch(response, timeout_s)
-        timer.forget(answered)
-        for response, timeout_s in ((early, 0.02), (late, 0.05)):
-            await asyncio.wait([response], timeout=60)
-            assert isinstance(response.exception(), TimeoutError) and loop.time() - began_at > 0.9 * timeout_s
-        assert not patient.done() and not answered.done()
-        timer.forget(patient)
+        began_at = loop.time()
+        patient, answered, late, early = (asyncio.Event() for _ in range(4))
+        for timed_out, timeout_s in ((patient, 3600), (answered, 0.01), (late, 0.05), (early, 0.02)):
+            timer.watch(timed_out.set, timeout_s)
+        timer.forget(answered.set)
+        for timed_out, timeout_s in ((early, 0.02), (late, 0.05)):
+            await asyncio.wait_for(timed_out.wait(), 60)
+            assert loop.time() - began_at > 0.9 * timeout_s
+        assert not patient.is_set() and not answered.is_set()
+        timer.forget(patient.set)
 
     for _ in ("a preview", "a run"):  # each has its own loop
         asyncio.run(wait())

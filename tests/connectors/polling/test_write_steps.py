@@ -142,8 +142,8 @@ def test_a_write_takes_its_turn_after_the_current_device_and_not_after_the_round
     with running(driver := SlowDriver(10), ["a", "b", "c"]) as plc:
         sources.append(plc.source)
         assert plc.write("level", 1, device="c").outcome == "confirmed"
-        wait_for(lambda: len(driver.calls) == 6)
-    assert driver.calls == ["read a", "read c", "write 10", "read c", "read b", "read c"]
+        wait_for(lambda: len(driver.calls) >= 6)  # an extra round follows
+    assert driver.calls[:6] == ["read a", "read c", "write 10", "read c", "read b", "read c"]
 
 
 def test_sources_and_drivers_refuse_by_default():

@@ -38,6 +38,11 @@ class LineSession:
         self._session: Session[Any] | None = None
         self._logged_bugs: set[type[BaseException]] = set()
 
+    @property
+    def current(self) -> Session[Any] | None:
+        """The session, if it is open."""
+        return self._session
+
     async def read(self, device: Device, points: Mapping[str, Point[Any]]) -> Mapping[str, Result]:
         """Raises DeviceUnavailable or NoConnection."""
         try:
@@ -47,13 +52,17 @@ class LineSession:
                 except ConnectionError, EOFError:  # many devices close idle connections
                     await self.close()
             return await self._read(await self.connected(), device, points)
-        except DeviceUnavailable:
-            raise
-        except NoConnection:
-            await self.close()
-            raise
         except (Exception, SystemExit, asyncio.CancelledError) as error:
-            await self._fail(error)
+            await self.fail_read(error)
+
+    async def fail_read(self, error: BaseException) -> NoReturn:
+        """Close the session if a read's exception requires that, and raise as `read` does."""
+        if isinstance(error, DeviceUnavailable):
+            raise error
+        if isinstance(error, NoConnection):
+            await self.close()
+            raise error
+        await self._fail(error)
 
     async def write(self, device: Device, point: Point[Any], value: object, deadline: Deadline) -> str | None:
         """Unlike `read`, it neither connects nor repeats. Raises WriteRefused or DeviceUnavailable."""

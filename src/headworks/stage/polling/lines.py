@@ -2,19 +2,21 @@
 
 import asyncio
 import time
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from math import inf
-from typing import Any
+from typing import Any, NamedTuple, NoReturn
 
 from headworks.connector_api.polling.devices import PolledDevice
-from headworks.connector_api.polling.driver import Bad, DeviceUnavailable, Driver, NoConnection, Result, Suspect
+from headworks.connector_api.polling.driver import Bad, DeviceUnavailable, Driver, NoConnection, Point, Result, Suspect
 from headworks.connector_api.polling.fields import Reading
 from headworks.foundation.addresses import join_host_port
 from headworks.foundation.sizes import NAMES_SHOWN_MAX, first_few
 from headworks.model.signals.device_readings import DeviceFault
 from headworks.stage.polling.line_schedule import TIMER_TOLERANCE, LineSchedule
 from headworks.stage.polling.line_session import MISSING, LineSession, SessionField, printable_reason
+from headworks.stage.polling.rounds import read_round_of
 lazy from headworks.stage.signals.write_attempt import WriteAttempt
 
 # A gateway is blamed without trying its other devices after so many timeouts in a row, and so long without a response.
@@ -79,13 +81,31 @@ class DeviceState:
         self.is_tried = True
 
 
+class Poller(NamedTuple):
+    """The owner of a line's rounds. It must `stop` the line before it leaves the task group."""
+
+    tasks: asyncio.TaskGroup
+    report: Callable[[DeviceState], None]  # for each device that was polled or is unavailable
+    end_round: Callable[[PolledLine, int], None]  # with the number of the others
+
+
 class PolledLine:
-    """The devices that share a session."""
+    """The devices that share a session. It is also the `DeviceRead` of the one whose turn it is."""
 
     def __init__(self, driver: Driver[Any], states: Sequence[DeviceState], every_s: float) -> None:
         self.states = states
         self.session = LineSession(driver, states[0].device)
-        self._turn = asyncio.Lock()  # for a poll of one device, or for a write
+        self.device = states[0].device
+        self.points: Mapping[str, Point[Any]] = states[0].points
+        self._read_round = read_round_of(driver)
+        self._poller: Poller | None = None  # during a round
+        self._remaining: Iterator[int] = iter(())  # the devices of that round
+        self._skipped = 0
+        self._index = 0  # of `device`
+        self._read_since: float | None = None  # while that is being read
+        self._turn = asyncio.Lock()  # for a write; a read takes it only while there are writes
+        self._writes = 0
+        self._has_turn = False  # the read holds the lock
         self._schedule = LineSchedule(len(states), every_s, states[0].device.timeout_s)
         self._suspects: set[int] = set()  # devices that have failed since the last response on this line
         self._confirmed: set[int] = set()  # devices that have failed while others responded
@@ -126,62 +146,143 @@ class PolledLine:
                 faults[state.device.name] = DeviceFault(state.problems)
         return faults
 
-    async def poll(self, report: Callable[[DeviceState], None], next_round_at: float = inf) -> int:
-        """Run one round, and report each device that was polled or is unavailable. Returns the number of the others."""
-        unreachable = ""
-        skipped = 0
-        for index in self._schedule.begin_round(next_round_at):
-            state = self.states[index]
-            if unreachable:
-                state.fail(unreachable)
-            elif self._schedule.is_due(index, time.monotonic()):
-                await self._turn.acquire()
-                try:
-                    await self._poll_device(index, time.monotonic())
-                except NoConnection as error:
-                    self._schedule.disconnected()
-                    state.fail(error.message)
-                    unreachable = self._outage = state.outage
-                finally:
-                    self._turn.release()
-            elif not state.outage:
-                skipped += 1
-                continue
-            report(state)
-        return skipped
+    def begin_round(self, poller: Poller, next_round_at: float) -> bool:
+        """Returns True if the caller must pass this line to the driver. Further devices follow by themselves."""
+        self._poller = poller
+        self._remaining = iter(self._schedule.begin_round(next_round_at))
+        self._skipped = 0
+        return self._advance(poller)
+
+    def stop(self) -> None:
+        """Abandon the round. The session must then be closed."""
+        self._poller = None
+        self._end_read()
+
+    async def poll(self, report: Callable[[DeviceState], None]) -> None:
+        """Run one round of this line alone."""
+        has_ended = asyncio.Event()
+        async with asyncio.TaskGroup() as tasks:
+            try:
+                if self.begin_round(Poller(tasks, report, lambda *_: has_ended.set()), inf):
+                    self._read_round([self])
+                await has_ended.wait()
+            finally:
+                self.stop()
 
     async def write(self, state: DeviceState, attempt: WriteAttempt) -> None:
         """Write to one of the line's devices, as soon as the current poll of a device has ended."""
         name = attempt.request.field
         field = state.fields[name]
-        async with attempt.turn(self._turn):
-            device = replace(state.device, timeout_s=self._schedule.timeout_s(time.monotonic()))
-            try:
-                await attempt.perform(field, SessionField(self.session, device, name, field.point))
-            except asyncio.CancelledError:
-                await self.session.close()
-                raise
-
-    async def _poll_device(self, index: int, now: float) -> None:
-        state = self.states[index]
-        device = state.device
-        if (timeout_s := self._schedule.timeout_s(now)) != device.timeout_s:
-            device = replace(device, timeout_s=timeout_s)
+        if self._read_since is not None and not self._has_turn:
+            self._has_turn = await self._turn.acquire()  # it is free, because this is the only write
+        self._writes += 1
         try:
-            results = await self.session.read(device, state.points)
-        except DeviceUnavailable as error:
-            self._schedule.failed(index, now, time.monotonic())
-            if state.is_tried and not state.outage and time.monotonic() - now >= TIMER_TOLERANCE * timeout_s:
-                self._timeouts += 1
-            state.fail(error.message)
-            self._suspects.add(index)
-            is_silent = time.monotonic() - self._responded_at > self._silent_s_max
-            if self.is_dead or (is_silent and self._timeouts >= TIMEOUTS_MAX):
-                self._outage = "no device responds"
+            async with attempt.turn(self._turn):
+                device = replace(state.device, timeout_s=self._schedule.timeout_s(time.monotonic()))
+                try:
+                    await attempt.perform(field, SessionField(self.session, device, name, field.point))
+                except asyncio.CancelledError:
+                    await self.session.close()
+                    raise
+        finally:
+            self._writes -= 1
+
+    def finish(self, results: Mapping[str, Result] | DeviceUnavailable | NoConnection) -> None:
+        if (poller := self._poller) is None:
+            return
+        try:
+            self._note_outcome(results, poller)
+            if self._advance(poller):
+                self._read_round([self])
+        except Exception as error:  # the event loop would only log it, and the line would never be polled again
+            poller.tasks.create_task(_raise(error))
+
+    def fail(self, error: Exception) -> None:
+        self._finish_after(partial(self.session.fail_read, error))
+
+    def run_in_task(self) -> None:
+        self._finish_after(partial(self.session.read, self.device, self.points))
+
+    def _finish_after(self, read: Callable[[], Awaitable[Mapping[str, Result]]]) -> None:
+        async def run() -> None:
+            try:
+                self.finish(await read())
+            except (DeviceUnavailable, NoConnection) as error:
+                self.finish(error)
+
+        if self._poller is not None:
+            self._poller.tasks.create_task(run())
+
+    def _advance(self, poller: Poller) -> bool:
+        """Choose the next device, or end the round. Returns whether the driver can read it now."""
+        for index in self._remaining:
+            now = time.monotonic()
+            if self._schedule.is_due(index, now):
+                if self._writes:
+                    poller.tasks.create_task(self._read_after_writes(index))
+                    return False
+                self._begin_read(index, now)
+                return True
+            if self.states[index].outage:
+                poller.report(self.states[index])
+            else:
+                self._skipped += 1
+        self._poller = None
+        poller.end_round(self, self._skipped)
+        return False
+
+    async def _read_after_writes(self, index: int) -> None:
+        self._has_turn = await self._turn.acquire()
+        self._begin_read(index, time.monotonic())
+        self._read_round([self])
+
+    def _begin_read(self, index: int, now: float) -> None:
+        state = self.states[index]
+        timeout_s = self._schedule.timeout_s(now)
+        self.device = (
+            state.device if timeout_s == state.device.timeout_s else replace(state.device, timeout_s=timeout_s)
+        )
+        self.points = state.points
+        self._index = index
+        self._read_since = now
+
+    def _end_read(self) -> None:
+        self._read_since = None
+        if self._has_turn:
+            self._has_turn = False
+            self._turn.release()
+
+    def _note_outcome(self, outcome: Mapping[str, Result] | DeviceUnavailable | NoConnection, poller: Poller) -> None:
+        state = self.states[self._index]
+        if isinstance(outcome, NoConnection):
+            self._schedule.disconnected()
+            state.fail(outcome.message)
+            self._outage = state.outage
+        elif isinstance(outcome, DeviceUnavailable):
+            self._note_failure(self._index, outcome.message)
         else:
-            self._schedule.responded(index, time.monotonic())
-            state.update(results)
-            self._note_response(index)
+            self._schedule.responded(self._index, time.monotonic())
+            state.update(outcome)
+            self._note_response(self._index)
+        self._end_read()
+        poller.report(state)
+        if isinstance(outcome, NoConnection):
+            for index in self._remaining:
+                self.states[index].fail(self._outage)
+                poller.report(self.states[index])
+
+    def _note_failure(self, index: int, cause: str) -> None:
+        assert self._read_since is not None
+        state = self.states[index]
+        now = time.monotonic()
+        self._schedule.failed(index, self._read_since, now)
+        if state.is_tried and not state.outage and now - self._read_since >= TIMER_TOLERANCE * self.device.timeout_s:
+            self._timeouts += 1
+        state.fail(cause)
+        self._suspects.add(index)
+        is_silent = now - self._responded_at > self._silent_s_max
+        if self.is_dead or (is_silent and self._timeouts >= TIMEOUTS_MAX):
+            self._outage = "no device responds"
 
     def _note_response(self, index: int) -> None:
         """The line works. Devices that failed during its outage get another chance."""
@@ -192,6 +293,10 @@ class PolledLine:
         self._timeouts = 0
         self._responded_at = time.monotonic()
         self._outage = ""
+
+
+async def _raise(error: Exception) -> NoReturn:
+    raise error
 
 
 def lines_of(driver: Driver[Any], states: Sequence[DeviceState], every_s: float) -> list[PolledLine]:

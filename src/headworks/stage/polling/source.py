@@ -1,7 +1,7 @@
 """Polled devices as a source: one record per device and round, and one live value per field.
 
 All lines are polled at the same time, and their records share a commit. A line that is still busy begins the round
-late or skips it, so it delays no other. Read next: `lines.py`.
+late or skips it, so it delays no other. Read next: `lines.py` and `rounds.py`.
 """
 
 import asyncio
@@ -29,8 +29,9 @@ from headworks.stage.interface import Preview
 from headworks.stage.live_source import Connection
 from headworks.stage.missed_input import PollSchedule
 from headworks.stage.open_files import raise_file_limit
-from headworks.stage.polling.lines import DeviceState, PolledLine, lines_of
+from headworks.stage.polling.lines import DeviceState, PolledLine, Poller, lines_of
 from headworks.stage.polling.preview_table import preview_table
+from headworks.stage.polling.rounds import read_round_of
 from headworks.stage.route import Route
 from headworks.stage.signals.background_source import BackgroundSource
 from headworks.stage.signals.named_values import publish_values
@@ -56,19 +57,14 @@ class _Output(NamedTuple):
 class PolledSource(BackgroundSource):
     """See `BackgroundSource`."""
 
+    _poller: Poller  # while it collects
     has_fixed_fields = True
     outage_hint = "check the address and the connection"
 
-    def __init__(
-        self, route: Route, driver: Driver[Any], devices: Sequence[PolledDevice], *, reuses_tasks: bool = False
-    ) -> None:
-        """With `reuses_tasks`, a line has one task for all its polls, which is cheaper. Its driver must never cancel
-        the task that calls it.
-        """
+    def __init__(self, route: Route, driver: Driver[Any], devices: Sequence[PolledDevice]) -> None:
         super().__init__(route)
         self._driver = driver
-        self._reuses_tasks = reuses_tasks
-        self._next_round: asyncio.Future[None] | None = None  # the tasks of idle lines wait for it
+        self._read_round = read_round_of(driver)
         self._is_list = bool(route.spec.devices)
         self._has_device_alerts = self._is_list or len(devices) > 1
         self._schedule = PollSchedule(duration(route.source.options.get("every", "1s")))
@@ -86,23 +82,30 @@ class PolledSource(BackgroundSource):
 
     async def collect(self) -> None:
         _prepare_loop()
-        schedule = self._schedule
         self._rounds_due.clear()
-        self._next_round = None
         self._has_written = asyncio.Event()
         self.connection = Connection(time.monotonic())
-        self.count_restart_gap(schedule.every_s, len(self._states))
+        self.count_restart_gap(self._schedule.every_s, len(self._states))
         try:
             async with asyncio.TaskGroup() as tasks:
-                while True:
-                    self.missed.skipped(schedule.advance() * len(self._states), schedule.every_s)
-                    if self.is_in_tick:
-                        schedule.approach_grid()
-                    self._begin_round(tasks)
-                    while await self._wait_for_write():
-                        self._begin_round(tasks)
+                self._poller = Poller(tasks, self._add, self._end_round)
+                await self._poll_forever()
         finally:
             await self._disconnect()
+
+    async def _poll_forever(self) -> None:
+        schedule = self._schedule
+        try:
+            while True:
+                self.missed.skipped(schedule.advance() * len(self._states), schedule.every_s)
+                if self.is_in_tick:
+                    schedule.approach_grid()
+                self._begin_round()
+                while await self._wait_for_write():
+                    self._begin_round()
+        finally:
+            for line in self._lines:
+                line.stop()
 
     async def _wait_for_write(self) -> bool:
         """Wait until the next round is due, or return True after a write, whose result needs an extra round."""
@@ -187,38 +190,26 @@ class PolledSource(BackgroundSource):
         finally:
             await self._disconnect()
 
-    def _begin_round(self, tasks: asyncio.TaskGroup) -> None:
-        awaited = self._next_round
-        for line in self._lines:
-            if line in self._rounds_due:
-                self._rounds_due[line] += 1
-            else:
-                self._rounds_due[line] = 0
-                if awaited is None:
-                    tasks.create_task(self._poll_each_round(line))
-        if self._reuses_tasks:
-            self._next_round = asyncio.get_running_loop().create_future()
-        if awaited is not None:
-            awaited.set_result(None)
+    def _begin_round(self) -> None:
+        idle = [line for line in self._lines if line not in self._rounds_due]
+        for line in self._rounds_due:
+            self._rounds_due[line] += 1
         self._flush_after(min(GATHER_S, self._schedule.every_s / 2))
+        self._poll(idle)
 
-    async def _poll_each_round(self, line: PolledLine) -> None:
-        await self._poll(line)
-        while self._next_round is not None:
-            await self._next_round
-            await self._poll(line)
+    def _poll(self, lines: Sequence[PolledLine]) -> None:
+        self._rounds_due |= dict.fromkeys(lines, 0)
+        self._read_round([line for line in lines if line.begin_round(self._poller, self._schedule.due_at)])
 
-    async def _poll(self, line: PolledLine) -> None:
-        """Of the rounds that become due meanwhile, the last one begins late, and the others are skipped."""
-        while True:
-            skipped = self._unexplained.pop(line, 0) + await line.poll(self._add, self._schedule.due_at)
-            rounds_due = self._rounds_due.pop(line)
-            if skipped or rounds_due > 1:
-                self._count_skipped(line, skipped + max(0, rounds_due - 1) * len(line.states))
-            if not rounds_due:
-                break
-            self._rounds_due[line] = 0
-        if not self._rounds_due and (len(self._lines) == 1 or self._is_gathering()):
+    def _end_round(self, line: PolledLine, skipped: int) -> None:
+        """Of the rounds that became due meanwhile, the last one begins late, and the others are skipped."""
+        skipped += self._unexplained.pop(line, 0)
+        rounds_due = self._rounds_due.pop(line)
+        if skipped or rounds_due > 1:
+            self._count_skipped(line, skipped + max(0, rounds_due - 1) * len(line.states))
+        if rounds_due:
+            self._poll([line])
+        elif not self._rounds_due and (len(self._lines) == 1 or self._is_gathering()):
             self._flush()
 
     def _is_gathering(self) -> bool:

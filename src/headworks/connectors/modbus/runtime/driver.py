@@ -1,14 +1,14 @@
 """The Modbus driver of the poller. Read next: `unit.py` for the requests, and `modbus/fields.py` for decoding."""
 
+import asyncio
 import logging
-from collections.abc import Hashable, Mapping
-from typing import Any, ClassVar
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from typing import Any, ClassVar, cast
 
 from headworks.connector_api.polling.driver import (
     Deadline,
     Device,
     DeviceUnavailable,
-    Driver,
     DriverOption,
     Point,
     Result,
@@ -20,8 +20,10 @@ from headworks.connectors.modbus.fields import ADDRESSES, GAP, ModbusField, deco
 from headworks.connectors.modbus.runtime.link import ModbusLink, check_written, write_request
 from headworks.connectors.modbus.runtime.serial_link import SerialLink
 from headworks.connectors.modbus.runtime.tcp_link import ResponseTimer, TcpLink
-from headworks.connectors.modbus.runtime.unit import ModbusUnit
+from headworks.connectors.modbus.runtime.unit import ModbusUnit, Steps
+from headworks.connectors.modbus.runtime.unit_poll import UnitPoll
 from headworks.foundation.durations import duration
+from headworks.stage.polling.rounds import DeviceRead, RoundDriver
 
 
 class ModbusSession:
@@ -31,21 +33,43 @@ class ModbusSession:
         self.link = link
         self._units = units
         self._overdue = overdue
+        self._poll: UnitPoll | None = None  # the last one
 
-    async def read(self, device: Device, points: Mapping[str, Point[ModbusField]]) -> Mapping[str, Result]:
+    def begin_read(
+        self,
+        device: Device,
+        points: Mapping[str, Point[ModbusField]],
+        finish: Callable[[Mapping[str, Result]], None],
+        fail: Callable[[Exception], None],
+    ) -> UnitPoll:
+        """Like `read`, with callbacks."""
         key = plan_key(device, points)
         if key not in self._units:
             fields = {name: point.address for name, point in points.items()}
             self._units[key] = ModbusUnit(fields, device.options["batch"], device.options["gap"])
+        unit = self._units[key]
+        steps = self._read_without_ids(unit, device) if self.link.drain_s else unit.read()
+        self._poll = poll = UnitPoll(self.link, device, steps, finish, fail)
+        poll.resume(None)
+        return poll
+
+    def _read_without_ids(self, unit: ModbusUnit, device: Device) -> Steps[dict[str, Result]]:
+        """Without transaction ids, the first response after a timeout may belong to an earlier request."""
         try:
-            results = await self._units[key].read(self.link, device, owes_response=device.name in self._overdue)
+            results = yield from unit.read(self.link.drain_s if device.name in self._overdue else 0.0)
         except DeviceUnavailable:
             self._overdue.add(device.name)
-            await self.link.release()
             raise
         self._overdue.discard(device.name)
-        await self.link.release()
         return results
+
+    async def read(self, device: Device, points: Mapping[str, Point[ModbusField]]) -> Mapping[str, Result]:
+        results: asyncio.Future[Mapping[str, Result]] = asyncio.get_running_loop().create_future()
+        poll = self.begin_read(device, points, results.set_result, results.set_exception)
+        try:
+            return await asyncio.shield(results)  # a response may arrive before the cancellation does
+        finally:
+            poll.cancel()
 
     async def write(self, device: Device, point: Point[ModbusField], value: Any, deadline: Deadline) -> None:
         unit = device.options["unit_id"]
@@ -61,14 +85,15 @@ class ModbusSession:
             await self.link.release()
 
     async def close(self) -> None:
+        if self._poll is not None:
+            self._poll.cancel()
         self.link.close()
 
 
-class ModbusDriver(Driver[ModbusField]):
+class ModbusDriver(RoundDriver[ModbusField]):
     """The declaration has already validated the options."""
 
     default_port = PORT
-    applies_timeout = True
     can_write = True
     options: ClassVar = {
         "unit_id": DriverOption(int, 1, per_device=True),
@@ -92,6 +117,13 @@ class ModbusDriver(Driver[ModbusField]):
 
     def point(self, address: str, options: Mapping[str, Any]) -> Point[ModbusField]:
         return parse_definition(address, options["order"]).point
+
+    def read_round(self, reads: Sequence[DeviceRead]) -> None:
+        for read in reads:
+            if (session := read.session.current) is None:
+                read.run_in_task()
+            else:
+                cast("ModbusSession", session).begin_read(read.device, read.points, read.finish, read.fail)
 
     async def connect(self, device: Device) -> ModbusSession:
         link = TcpLink(device, self._timer) if device.host else SerialLink(device)

@@ -5,10 +5,11 @@ exception 3, which would be indistinguishable from a device's refusal of the add
 """
 
 import struct
+from collections.abc import Coroutine
 from typing import Any, Protocol
 
 from headworks.connector_api.polling.driver import Deadline, Device, DeviceUnavailable, WriteRefused
-from headworks.connectors.modbus.fields import BIT_TABLES, WRITE_COIL, WRITE_REGISTERS, ModbusField
+from headworks.connectors.modbus.fields import BIT_TABLES, WRITE_COIL, WRITE_REGISTERS, ModbusField, ReadRequest
 from headworks.errors import Refused
 
 FUNCTION_CODES = {"coil": 1, "discrete": 2, "holding": 3, "input": 4}
@@ -24,10 +25,24 @@ class IllegalAddress(Refused):
     """The device does not have all addresses of a request. Some report that as an illegal value."""
 
 
+class Receiver(Protocol):
+    """Waits for the outcome of `ModbusLink.send`."""
+
+    def resume(self, outcome: list[int] | Exception) -> None:
+        """Continue with what `ModbusLink.read` would return or raise."""
+
+    def resume_after(self, wait: Coroutine[Any, Any, list[int]]) -> None:
+        """Continue with the outcome of a coroutine."""
+
+
 class ModbusLink(Protocol):
     """Access to the units of a line. It connects on demand, and discards bytes between requests."""
 
     drain_s: float  # the wait for late responses; 0 if transaction ids identify them
+    locks_port: bool  # until `release`
+
+    def send(self, device: Device, request: ReadRequest, receiver: Receiver) -> bool:
+        """Begin a `read` without a task. Returns False if the request cannot be sent at once."""
 
     async def read(self, device: Device, table: str, start: int, count: int) -> list[int]:
         """Raises Refused if the device rejects this request, and otherwise DeviceUnavailable or NoConnection."""

@@ -18,7 +18,8 @@ lazy from serial import Serial
 
 from headworks.connector_api.polling.driver import Deadline, Device, DeviceUnavailable, NoConnection, WriteRefused
 from headworks.connector_api.serial_ports import serial_settings
-from headworks.connectors.modbus.runtime.link import is_exception, next_response, read_request, values_of
+from headworks.connectors.modbus.fields import ReadRequest
+from headworks.connectors.modbus.runtime.link import Receiver, is_exception, next_response, read_request, values_of
 from headworks.native.devices import SerialSettingsError, is_port_busy
 
 LOCK_WAIT_S_MAX = 30.0
@@ -27,6 +28,8 @@ LOCK_RETRY_S = 0.01
 
 class SerialLink:
     """See `ModbusLink`. The port is locked for each poll, so stages can share it."""
+
+    locks_port = True
 
     def __init__(self, device: Device) -> None:
         self._path = device.path
@@ -37,6 +40,9 @@ class SerialLink:
         self._closed = threading.Event()
         self._client: Any = None
         self._ready_at = 0.0
+
+    def send(self, device: Device, request: ReadRequest, receiver: Receiver) -> bool:
+        return False
 
     async def read(self, device: Device, table: str, start: int, count: int) -> list[int]:
         unit = device.options["unit_id"]

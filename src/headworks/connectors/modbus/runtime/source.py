@@ -46,11 +46,11 @@ def create_source(route: Route) -> PolledSource:
     fields = {name: parse_field(name, text, options["order"]) for name, text in definitions.items()}
     if not route.spec.devices:
         connection = single_device(driver, address, route.stage_name, options)
-        return ModbusLineSource(route, driver, _units_on(connection, route.source, fields), reuses_tasks=True)
+        return ModbusLineSource(route, driver, _units_on(connection, route.source, fields))
     options["unit_id"] = int(units_of(address))
     polled = {name: field.polled for name, field in fields.items()}
     devices = listed_devices(driver, address, unpack(route.spec.devices), options, polled)
-    return PolledSource(route, driver, devices.checked(), reuses_tasks=True)
+    return PolledSource(route, driver, devices.checked())
 
 
 def _units_on(connection: Device, address: Address, fields: Mapping[str, ModbusField]) -> list[PolledDevice]:

@@ -4,21 +4,25 @@ import asyncio
 import socket
 import struct
 import time
+from collections.abc import Callable
+from functools import partial
 from math import inf
-from typing import Any
+from typing import Any, NoReturn
 
 from pymodbus import FramerType
 from pymodbus.framer import FRAMER_NAME_TO_CLASS
 
 from headworks.connector_api.polling.driver import Deadline, Device, DeviceUnavailable, NoConnection, WriteRefused
-from headworks.connectors.modbus.fields import BIT_TABLES
+from headworks.connectors.modbus.fields import BIT_TABLES, ReadRequest
 from headworks.connectors.modbus.runtime.link import (
     FUNCTION_CODES,
+    Receiver,
     is_exception,
     next_response,
     read_request,
     values_of,
 )
+from headworks.errors import Error
 from headworks.native.devices import high_socket
 from headworks.stage.polling.line_session import os_error_text
 
@@ -26,27 +30,28 @@ RESPONSE_BYTES_MAX = 2048  # the longest frame has 513
 TIMER_STEP_S = 0.002  # the timeouts of many devices expire together
 _REQUEST = struct.Struct(">HHHBBHH")  # transaction, protocol, length, unit, function code, address and count
 _RESPONSE_HEAD = struct.Struct(">HHHBBB")  # transaction, protocol, length, unit, function code and byte count
+_Outcome = list[int] | bytes | OSError  # the usual registers, any other response, or why there is none
 
 
 class ResponseTimer:
     """Fails the responses that are overdue. All links share it, which is cheaper than a timer for each request."""
 
     def __init__(self) -> None:
-        self._deadlines: dict[asyncio.Future[Any], float] = {}
+        self._deadlines: dict[Callable[[], None], float] = {}
         self._loop: asyncio.AbstractEventLoop | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._due_at = inf
 
-    def watch(self, response: asyncio.Future[Any], timeout_s: float) -> None:
-        """Call `forget` afterwards."""
-        loop = response.get_loop()
-        self._deadlines[response] = deadline = loop.time() + timeout_s
+    def watch(self, on_timeout: Callable[[], None], timeout_s: float) -> None:
+        """Call the function after this time, unless `forget` comes first."""
+        loop = asyncio.get_running_loop()
+        self._deadlines[on_timeout] = deadline = loop.time() + timeout_s
         if deadline < self._due_at or loop is not self._loop:
             self._start(loop, deadline)
 
-    def forget(self, response: asyncio.Future[Any]) -> None:
+    def forget(self, on_timeout: Callable[[], None]) -> None:
         """Stop watching. The timer keeps running for the next requests."""
-        self._deadlines.pop(response, None)
+        self._deadlines.pop(on_timeout, None)
 
     def _start(self, loop: asyncio.AbstractEventLoop, due_at: float) -> None:
         if self._timer is not None:
@@ -56,16 +61,17 @@ class ResponseTimer:
 
     def _expire(self, loop: asyncio.AbstractEventLoop) -> None:
         expired_at, self._due_at = self._due_at, inf
-        for response in [response for response, deadline in self._deadlines.items() if deadline <= expired_at]:
-            del self._deadlines[response]
-            if not response.done():
-                response.set_exception(TimeoutError)
+        for on_timeout in [function for function, deadline in self._deadlines.items() if deadline <= expired_at]:
+            del self._deadlines[on_timeout]
+            on_timeout()
         if self._deadlines:
             self._start(loop, max(min(self._deadlines.values()), expired_at + TIMER_STEP_S))
 
 
 class TcpLink:
     """See `ModbusLink`. Has one request in flight at a time."""
+
+    locks_port = False
 
     def __init__(self, device: Device, timer: ResponseTimer) -> None:
         self._timer = timer
@@ -78,7 +84,7 @@ class TcpLink:
         self._has_tcp_framing = framing == FramerType.SOCKET
         self._framer = FRAMER_NAME_TO_CLASS[framing](is_request=False, get_mcb=None)
         self._socket: socket.socket | None = None
-        self._response: asyncio.Future[Any] | None = None
+        self._on_outcome: Callable[[_Outcome], None] | None = None  # of the request in flight
         self._received = b""
         self._usual_head = b""  # of a response with the requested registers; empty if the framer reads each response
         self._unit = self._transaction = 0
@@ -88,43 +94,81 @@ class TcpLink:
         """The connection stays open between polls."""
 
     def close(self) -> None:
-        """The next request reconnects."""
+        """Abandon the request in flight. The next one reconnects."""
+        self._abandon()
+        self._disconnect()
+
+    def _disconnect(self) -> None:
         if self._socket is not None:
             asyncio.get_running_loop().remove_reader(self._socket)
             self._socket.close()
             self._socket = None
 
+    def send(self, device: Device, request: ReadRequest, receiver: Receiver) -> bool:
+        if self._socket is None or time.monotonic() < self._ready_at:
+            return False
+        frame = self._read_frame(device, request.table, request.start, request.end - request.start)
+        try:
+            self._transmit(self._socket, frame, device.timeout_s, partial(self._pass_on, device, request, receiver))
+        except OSError:
+            self.close()
+            return False
+        return True
+
+    def _pass_on(self, device: Device, request: ReadRequest, receiver: Receiver, outcome: _Outcome) -> None:
+        count = request.end - request.start
+        if isinstance(outcome, TimeoutError):
+            receiver.resume_after(self._give_up())
+        elif isinstance(outcome, OSError):  # many devices close idle connections
+            receiver.resume_after(self.read(device, request.table, request.start, count))
+        else:
+            self._ready_at = time.monotonic() + self._delay_s
+            try:
+                values = outcome if isinstance(outcome, list) else self._values_of(outcome, request.table, count)
+            except Error as error:
+                receiver.resume(error)
+            else:
+                receiver.resume(values)
+
     async def read(self, device: Device, table: str, start: int, count: int) -> list[int]:
         if (early_s := self._ready_at - time.monotonic()) > 0:
             await asyncio.sleep(early_s)
-        self._unit = unit = device.options["unit_id"]
-        self._transaction = self._transaction % 0xFFFF + 1
-        if self._has_tcp_framing and table not in BIT_TABLES:
-            frame = request_frame(self._transaction, unit, FUNCTION_CODES[table], start, count)
-            self._usual_head = response_head(self._transaction, unit, FUNCTION_CODES[table], count)
-        else:
-            self._usual_head = b""
-            frame = self._framer.intern_encode(read_request(unit, table, start, count), self._transaction)
         try:
-            response = await self._request(frame, device.timeout_s)
-        except TimeoutError as error:
-            if self.drain_s:  # a late response would pass for the response to the next request
-                await asyncio.sleep(self.drain_s)
-            self.close()
-            raise DeviceUnavailable(f"no valid response from unit {unit} within {self._timeout_s:g}s") from error
+            response = await self._request(self._read_frame(device, table, start, count), device.timeout_s)
+        except TimeoutError:
+            await self._give_up()
         except OSError as error:
             self.close()
             raise DeviceUnavailable("the connection was closed") from error
         finally:
             self._ready_at = time.monotonic() + self._delay_s
-        if isinstance(response, list):
-            return response
+        return response if isinstance(response, list) else self._values_of(response, table, count)
+
+    def _read_frame(self, device: Device, table: str, start: int, count: int) -> bytes:
+        """Begin a transaction."""
+        self._unit = unit = device.options["unit_id"]
+        self._transaction = self._transaction % 0xFFFF + 1
+        if self._has_tcp_framing and table not in BIT_TABLES:
+            self._usual_head = response_head(self._transaction, unit, FUNCTION_CODES[table], count)
+            return request_frame(self._transaction, unit, FUNCTION_CODES[table], start, count)
+        self._usual_head = b""
+        frame: bytes = self._framer.intern_encode(read_request(unit, table, start, count), self._transaction)
+        return frame
+
+    def _values_of(self, response: bytes, table: str, count: int) -> list[int]:
         try:
-            return values_of(response, unit, table, count)
+            return values_of(response, self._unit, table, count)
         except DeviceUnavailable:
             if not is_exception(response):
                 self.close()
             raise
+
+    async def _give_up(self) -> NoReturn:
+        if self.drain_s:  # a late response would pass for the response to the next request
+            await asyncio.sleep(self.drain_s)
+        self.close()
+        self._ready_at = time.monotonic() + self._delay_s
+        raise DeviceUnavailable(f"no valid response from unit {self._unit} within {self._timeout_s:g}s")
 
     async def write(self, device: Device, request: bytes, deadline: Deadline) -> bytes:
         await asyncio.sleep(self._ready_at - time.monotonic())
@@ -187,15 +231,29 @@ class TcpLink:
         raise failure
 
     async def _exchange(self, connection: socket.socket, frame: bytes, timeout_s: float) -> Any:
-        loop = asyncio.get_running_loop()
+        response: asyncio.Future[_Outcome] = asyncio.get_running_loop().create_future()
+
+        def on_outcome(outcome: _Outcome) -> None:
+            if not response.cancelled():
+                response.set_result(outcome)
+
+        self._transmit(connection, frame, timeout_s, on_outcome)
+        try:
+            outcome = await response
+        finally:
+            if self._on_outcome is on_outcome:
+                self._abandon()
+        if isinstance(outcome, OSError):
+            raise outcome
+        return outcome
+
+    def _transmit(
+        self, connection: socket.socket, frame: bytes, timeout_s: float, on_outcome: Callable[[_Outcome], None]
+    ) -> None:
         connection.sendall(frame)
         self._received = b""
-        self._response = response = loop.create_future()
-        self._timer.watch(response, timeout_s)
-        try:
-            return await response
-        finally:
-            self._timer.forget(response)
+        self._on_outcome = on_outcome
+        self._timer.watch(self._time_out, timeout_s)
 
     def _on_readable(self, connection: socket.socket) -> None:
         try:
@@ -206,19 +264,27 @@ class TcpLink:
             chunk = b""
         self._received += chunk
         if not chunk or len(self._received) > RESPONSE_BYTES_MAX:
-            self.close()
-            self._fail(ConnectionResetError)
-        elif self._response is not None and not self._response.done():
+            self._disconnect()
+            self._conclude(ConnectionResetError())
+        elif self._on_outcome is not None:
             if self._usual_head and (registers := registers_in(self._received, self._usual_head)):
-                self._response.set_result(registers)
+                self._conclude(registers)
                 return
             _, response = next_response(self._framer, self._received, self._unit, self._transaction)
             if response is not None:
-                self._response.set_result(response)
+                self._conclude(response)
 
-    def _fail(self, error: type[Exception]) -> None:
-        if self._response is not None and not self._response.done():
-            self._response.set_exception(error)
+    def _time_out(self) -> None:
+        self._conclude(TimeoutError())
+
+    def _conclude(self, outcome: _Outcome) -> None:
+        if (on_outcome := self._on_outcome) is not None:
+            self._abandon()
+            on_outcome(outcome)
+
+    def _abandon(self) -> None:
+        self._on_outcome = None
+        self._timer.forget(self._time_out)
 
 
 def request_frame(transaction: int, unit: int, function_code: int, start: int, count: int) -> bytes:

@@ -1,12 +1,15 @@
-"""Reads the fields of one Modbus unit in as few requests as the device permits."""
+"""Reads the fields of one Modbus unit in as few requests as the device permits. Pure.
 
-import asyncio
-from collections.abc import Mapping
+A poll is a generator. It yields each request, and receives its registers or its exception. A float that it yields is a
+pause in seconds. Read next: `unit_poll.py`.
+"""
+
+from collections.abc import Generator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
 from functools import lru_cache
+from typing import Any
 
-from headworks.connector_api.polling.driver import Bad, Device, Result
+from headworks.connector_api.polling.driver import Bad, Result
 from headworks.connectors.modbus.fields import (
     ADDRESSES,
     FieldDecoder,
@@ -16,28 +19,11 @@ from headworks.connectors.modbus.fields import (
     intended_address,
     plan_requests,
 )
-from headworks.connectors.modbus.runtime.link import IllegalAddress, ModbusLink
+from headworks.connectors.modbus.runtime.link import IllegalAddress
 from headworks.errors import Refused, Unavailable
 
 SHARED_PLANS_MAX = 32
-
-
-@dataclass(slots=True)
-class _Poll:
-    link: ModbusLink
-    device: Device
-    may_get_late_response: bool
-    results: dict[str, Result] = field(default_factory=dict)
-    responses: int = 0
-
-    async def send(self, request: ReadRequest) -> list[int]:
-        """Without transaction ids, the first response after a timeout may belong to an earlier request."""
-        if self.may_get_late_response:
-            self.may_get_late_response = False
-            with suppress(Refused):
-                await self.send(request)
-            await asyncio.sleep(self.link.drain_s)
-        return await self.link.read(self.device, request.table, request.start, request.end - request.start)
+type Steps[T] = Generator[ReadRequest | float, Any, T]
 
 
 class ModbusUnit:
@@ -46,55 +32,80 @@ class ModbusUnit:
     def __init__(self, fields: Mapping[str, ModbusField], count_max: int, gap_max: int) -> None:
         self._decoders, self._requests = _first_plan(tuple(fields.items()), count_max, gap_max)
         self._failed: ReadRequest | None = None  # it had no response in the previous poll
+        self._drain_s = 0.0  # until the first request of a poll
+        self._responses = 0
 
-    async def read(self, link: ModbusLink, device: Device, *, owes_response: bool = False) -> dict[str, Result]:
-        """`owes_response`: the unit's last request has failed. Raises DeviceUnavailable or NoConnection."""
-        poll = _Poll(link, device, may_get_late_response=owes_response and link.drain_s > 0)
-        self._requests = await self._read_all(self._requests, poll)
-        return poll.results
+    def read(self, drain_s: float = 0.0) -> Steps[dict[str, Result]]:
+        """Raises DeviceUnavailable or NoConnection.
 
-    async def _read_all(self, requests: list[ReadRequest], poll: _Poll) -> list[ReadRequest]:
-        parts = list[ReadRequest]()
-        for request in requests:
-            parts += await self._read(request, poll)
-        return parts
+        With `drain_s`, the first response may belong to an earlier request. It is discarded, like those in that time.
+        """
+        results: dict[str, Result] = {}
+        self._drain_s = drain_s
+        parts: list[ReadRequest] = []
+        for request in self._requests:
+            parts += yield from self._read(request, results)
+        self._requests = parts
+        return results
 
-    async def _read(self, request: ReadRequest, poll: _Poll) -> list[ReadRequest]:
-        """Add the results to the poll, and return the requests for the next one."""
+    def _read(self, request: ReadRequest, results: dict[str, Result]) -> Steps[list[ReadRequest]]:
+        """Add the results, and return the requests for the next poll."""
         try:
-            registers = await self._registers(request, poll)
+            if self._drain_s or self._failed is not None:
+                registers = yield from self._recover(request)
+            else:
+                registers = yield request
         except Refused as error:
-            responses = poll.responses
-            if isinstance(error, IllegalAddress) and (halves := request.split()):
-                parts = await self._read_all(halves, poll)
-                return parts if poll.responses > responses else [request]  # a sleeping inverter may reject everything
-            poll.results.update(dict.fromkeys(request.fields, _rejection(request, error)))
-            return [request]
-        poll.responses += 1
+            return (yield from self._read_rejected(request, error, results))
+        except Unavailable:
+            self._failed = request
+            raise
+        self._responses += 1
         for name in request.fields:
             decoder = self._decoders[name]
             first = decoder.start - request.start
             if (register := registers[first]) < decoder.plain_limit:
-                poll.results[name] = register
+                results[name] = register
             else:
-                poll.results[name] = decoder.decode(registers[first : decoder.end - request.start])
+                results[name] = decoder.decode(registers[first : decoder.end - request.start])
         return [request]
 
-    async def _registers(self, request: ReadRequest, poll: _Poll) -> list[int]:
+    def _read_rejected(
+        self, request: ReadRequest, error: Refused, results: dict[str, Result]
+    ) -> Steps[list[ReadRequest]]:
+        """Like `_read`, after the device has rejected the request."""
+        if not (isinstance(error, IllegalAddress) and (halves := request.split())):
+            results.update(dict.fromkeys(request.fields, _rejection(request, error)))
+            return [request]
+        responses = self._responses
+        parts: list[ReadRequest] = []
+        for half in halves:
+            parts += yield from self._read(half, results)
+        return parts if self._responses > responses else [request]  # a sleeping inverter may reject everything
+
+    def _recover(self, request: ReadRequest) -> Steps[list[int]]:
         """After a timeout, probe part of the block to distinguish an outage from a request that the device ignores."""
         runs = _without_gaps(request) if request == self._failed else []
         if len(runs) > 1:
             with suppress(Refused):
-                await poll.send(runs[0])
+                yield from self._send(runs[0])
         try:
-            registers = await poll.send(request)
+            registers = yield from self._send(request)
         except Unavailable:
             if len(runs) > 1:
                 self._avoid_gaps(request)
-            self._failed = request
             raise
         if runs:
             self._failed = None
+        return registers
+
+    def _send(self, request: ReadRequest) -> Steps[list[int]]:
+        if drain_s := self._drain_s:
+            self._drain_s = 0.0
+            with suppress(Refused):
+                yield request
+            yield float(drain_s)
+        registers: list[int] = yield request
         return registers
 
     def _avoid_gaps(self, ignored: ReadRequest) -> None:
