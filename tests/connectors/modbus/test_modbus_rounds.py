@@ -18,7 +18,7 @@ def source_of(fleet):
     """Each device needs two requests."""
     rows = [{"name": f"d{number}", "host": f"127.0.0.1:{port}"} for number, port in enumerate(fleet.ports)]
     fields = (("near", "holding 0 int16"), ("far", "holding 500 int16"))
-    spec = StageSpec("modbus://*?every=50ms&timeout=60s", ("out",), fields=fields, devices=pack(rows))
+    spec = StageSpec("modbus://*?every=50ms&timeout=10s", ("out",), fields=fields, devices=pack(rows))
     return closing(source_at(spec.source, spec=spec))
 
 
