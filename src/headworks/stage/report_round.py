@@ -38,7 +38,7 @@ class StageReporter(Protocol):
 
     @property
     def is_idle(self) -> bool:
-        """Whether it has no news until `Member.activate` is called."""
+        """Whether it has no news until `ReportingStage.activate` is called."""
 
     @property
     def has_requests(self) -> bool:
@@ -54,7 +54,7 @@ class StageReporter(Protocol):
         """Send them without the other stages' news. Raises OSError or Unavailable."""
 
 
-class Member:
+class ReportingStage:
     """A stage in the round. Create it in the stage's thread, which must wait for `attention`."""
 
     def __init__(self, reporter: StageReporter, wake_round: Callable[[], None]) -> None:
@@ -121,16 +121,16 @@ class ReportRound:
     """Thread-safe. Create it in the main thread, so that its own thread belongs to no stage."""
 
     def __init__(self) -> None:
-        self._members = set[Member]()
+        self._members = set[ReportingStage]()
         self._changed = threading.Event()
         self._connection: socket.socket | None = None
         self._thread = threading.Thread(target=self._run, name="reports", daemon=True)
         self._thread.start()
 
     @contextmanager
-    def joined(self, reporter: StageReporter) -> Iterator[Member]:
+    def joined(self, reporter: StageReporter) -> Iterator[ReportingStage]:
         """Report for the calling stage. Afterwards, none of its reports is in progress."""
-        member = Member(reporter, self._changed.set)
+        member = ReportingStage(reporter, self._changed.set)
         self._members.add(member)
         self._changed.set()
         try:
@@ -139,7 +139,7 @@ class ReportRound:
             self._members.remove(member)
             member.in_round.acquire()
 
-    def is_reporting(self, member: Member) -> bool:
+    def is_reporting(self, member: ReportingStage) -> bool:
         """Whether the stage may feed its watchdog. If another one blocks the round, only that one is blamed."""
         return self._thread.is_alive() and not member.is_hung
 
@@ -156,7 +156,7 @@ class ReportRound:
 
     def _report(self) -> None:
         now = time.monotonic()
-        reports = dict[Member, StageReport]()
+        reports = dict[ReportingStage, StageReport]()
         with ExitStack() as turns:
             for member in self._members.copy():
                 if member.due_at <= now and member.in_round.acquire(blocking=False):
@@ -167,7 +167,7 @@ class ReportRound:
                 with suppress(OSError, Error):  # the news wait for the next round
                     self._send(reports)
 
-    def _send(self, reports: dict[Member, StageReport]) -> None:
+    def _send(self, reports: dict[ReportingStage, StageReport]) -> None:
         """The request is rejected by a system process of 0.6.0, and if the run whose token it bears has ended."""
         receipts = None
         if sum(len(report.devices) for report in reports.values()) <= BYTES_MAX:

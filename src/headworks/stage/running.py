@@ -37,7 +37,7 @@ from headworks.stage.assemble import deliveries_of
 from headworks.stage.delivery import IDLE_S_MAX, Delivery, Progress
 from headworks.stage.live_delivery import LiveSourceDelivery
 from headworks.stage.pollable_event import PollableEvent
-from headworks.stage.report_round import Member, ReportRound
+from headworks.stage.report_round import ReportingStage, ReportRound
 from headworks.stage.run_context import current_run
 from headworks.stage.tick.seat import Seat
 from headworks.stage.watchdog import INTERVAL_S_MIN, Watchdog
@@ -99,7 +99,7 @@ def run_stage(
     return _exit_status(deliveries)
 
 
-def _attend(member: Member, reports: ReportRound, watchdog: Watchdog, stopping: PollableEvent) -> None:
+def _attend(member: ReportingStage, reports: ReportRound, watchdog: Watchdog, stopping: PollableEvent) -> None:
     """Send the heartbeats, and the requests that could delay the reports of other stages, until the stage stops."""
     while True:
         wait_s = IDLE_S_MAX if member.reporter.is_idle else INTERVAL_S_MIN
