@@ -93,6 +93,10 @@ class Outbox:
         self._unsent.pop(kind, None)
         self._unsent[kind] = None
 
+    def amend(self, kind: str, **fields: Any) -> None:
+        """Change a state for later connections. The caller informs the current system process in another way."""
+        self._states[kind] = {"type": kind, **fields}
+
     def value(self, reading: Reading) -> None:
         """Queue a reading that the function `reading` has validated."""
         self._note_latest(reading)

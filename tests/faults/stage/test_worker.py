@@ -64,7 +64,7 @@ def test_stages_stop_and_restart_separately_and_leave_nothing_open(pair: Site) -
     assert_copied_once(pair, "left", "right")
     pair.hw("stop", "left").good()
     wait_for(lambda: thread_ticks(process.pid).keys() == {process.name(), TICK_THREAD_NAME, f"{THREAD_NAME}{right}"})
-    open_files = process.num_fds()
+    open_files = process.num_fds() + 1  # the connection for reports is opened on demand
     pair.hw("start", "left").good()
     for _ in range(3):
         pair.hw("restart", "left").good()

@@ -25,6 +25,7 @@ from headworks.model.alarms.rules import RuleProgress
 from headworks.model.events import ProbeCompleted, RunReady, RunStatus
 from headworks.model.keys import names_in, request_in, request_key
 from headworks.model.report_limits import DETAIL_MAX
+from headworks.model.stage.reports import TargetCounts
 from headworks.model.stage.specs import TargetState
 from headworks.model.state import Run, State
 from headworks.names import app_of, instance_of, unit_of
@@ -283,6 +284,14 @@ class UnitData:
         run, before = self._targets.get(caller.instance, ("", []))
         self._targets[caller.instance] = caller.run, targets
         self.on_stage_report(before if run == caller.run else [], targets)
+
+    def record_counts(self, caller: CallingRun, counts: list[TargetCounts]) -> bool:
+        """Update the counts in a stage's progress. Returns False if its channel has not delivered the progress yet."""
+        run, targets = self._targets.get(caller.instance, ("", []))
+        if run != caller.run or len(targets) != len(counts):
+            return False
+        self.record_targets(caller, list(map(TargetCounts.applied_to, counts, targets)))
+        return True
 
     def record_rule_progress(self, rules: Iterable[RuleProgress]) -> None:
         """Record the report that the rules of a topic share."""
