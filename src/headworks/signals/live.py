@@ -6,7 +6,8 @@ building it has taken. So a small plant is always current, and a large one is se
 
 import asyncio
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -42,25 +43,33 @@ class LiveSignals:
         catalog = await self._current(node, redactor)
         is_pending = self._building is not None and not self._building.done()
         matches = await asyncio.to_thread(catalog.search, text, limit)
-        devices = {(item.stage, item.stored_key): None for item, _ in matches.signals}
-        described = {id: self._signals(*id, redactor, describe) for id in devices}
+        wanted = defaultdict[tuple[str, str], set[str]](set)
+        for item, field in matches.signals:
+            wanted[item.stage, item.stored_key].add(field.name)
+        described = {id: self._signals(*id, redactor, describe, fields) for id, fields in wanted.items()}
         signals = [described[item.stage, item.stored_key].get(field.name) for item, field in matches.signals]
         warning = "" if catalog.is_complete else f"only {SIGNALS_MAX:,} live signals of a node are searched"
         return FoundSignals(list(filter(None, signals)), matches.total - signals.count(None), is_pending, warning)
 
     def look_up(self, refs: Iterable[SignalRef], redactor: Redactor, describe: Describe) -> Iterator[SignalDetails]:
-        """The signals of the devices with these keys, in any topic."""
-        for key in dict.fromkeys(ref.key for ref in refs):
+        """The signals with these keys and fields, in any topic."""
+        wanted = defaultdict[str, set[str]](set)
+        for ref in refs:
+            wanted[ref.key].add(ref.field)
+        for key, fields in wanted.items():
             for name in self._table.stages:
                 if redactor.known(key) == key:  # or a caller could confirm a secret
-                    yield from self._signals(name, key, redactor, describe).values()
+                    yield from self._signals(name, key, redactor, describe, fields).values()
 
-    def _signals(self, name: str, stored_key: str, redactor: Redactor, describe: Describe) -> dict[str, SignalDetails]:
+    def _signals(
+        self, name: str, stored_key: str, redactor: Redactor, describe: Describe, fields: Container[str]
+    ) -> dict[str, SignalDetails]:
         stage = self._table.stages.get(name)
         if stage is None or stored_key not in stage.latest.by_key:
             return {}
         device = describe_device(self._table, name, stored_key, redactor)
-        return {signal.field: signal for signal in signals_of(device, describe)}
+        readings = (item for item in device.readings if item.field in fields and item.field not in device.labels)
+        return {reading.field: describe(device, reading) for reading in readings}
 
     async def _current(self, node: str, redactor: Redactor) -> SignalCatalog:
         if redactor.secrets != self._secrets:

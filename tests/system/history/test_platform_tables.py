@@ -6,6 +6,7 @@ from types import SimpleNamespace
 from headworks.client import Client
 from headworks.historian.queries.listing import table_columns, table_names
 from headworks.historian.queries.platform_tables import read_table
+from headworks.historian.queries.scan import Scan
 from headworks.nodes import identity
 from headworks.operations.platform_zone import PlatformZone
 from support.cli import site
@@ -62,6 +63,9 @@ def test_the_platform_has_tables_of_its_own(tmp_path):
         assert wait_for(lambda: rows(invalid)) == [(None, "999")]
 
         client = Client(here.home)
+        assert rows("select count(*) from platform.current_values where key = 'oven' and topic = 'readings'") == [(3,)]
+        for others in (Scan(keys=("tank",)), Scan(topics=("raw",))):
+            assert not read_table(client, "current_values", others)[0].num_rows
         columns = {name: dict(table_columns(client, name, PlatformZone(), tmp_path)) for name in table_names(client)}
         assert [".".join(name) for name in columns] == [
             *("history.readings", "reports.heat", "platform.signals", "platform.current_values", "platform.alarms"),
@@ -81,5 +85,5 @@ def test_a_signal_of_another_node_has_the_topic_of_its_history(tmp_path):
     ]
     client = SimpleNamespace(home=tmp_path, call=lambda *_, **__: {"devices": devices, "total": 3, "omitted": 0})
     identity.save(tmp_path, identity.Identity("hub", "plant", "hub:7443", ":7443", "hub", "hub:7443", "1"))
-    table, _ = read_table(client, "current_values", range(0))
+    table, _ = read_table(client, "current_values", Scan())
     assert table["topic"].to_pylist() == ["buffer", "readings", "buffer"]

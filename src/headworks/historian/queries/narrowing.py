@@ -35,6 +35,7 @@ LOCAL_SLACK_MS = 26 * 3_600_000  # between a time and its date, on the longest d
 _LOWER = ("COMPARE_GREATERTHAN", "COMPARE_GREATERTHANOREQUALTO", "COMPARE_EQUAL")
 _UPPER = ("COMPARE_LESSTHAN", "COMPARE_LESSTHANOREQUALTO", "COMPARE_EQUAL")
 _LOCAL_TYPES = {"date", "timestamp", "datetime"}
+_CURRENT_VALUES = "platform", "current_values"
 _PLAIN_JOINS = ("REGULAR", "CROSS", "NATURAL")
 _ONLY_STRINGS = "if(typeof(bound) = 'VARCHAR', bound::varchar, null)"
 _EXPANDING = ("unnest", "unlist")  # can return several columns, with any names
@@ -49,7 +50,7 @@ class _Read:
 
 
 class _Column(NamedTuple):
-    """The `time` or `key` of some reads, as `qualifier.name`. Unless `is_bare`, `name` alone may be another column."""
+    """The `time`, `key` or `topic` of some reads, as `qualifier.name`. Unless `is_bare`, `name` alone is ambiguous."""
 
     qualifier: tuple[str, ...]  # an alias, or the schema and name of a table
     name: str
@@ -150,7 +151,8 @@ class _Walk:
             raise _TooManyReads
         if node["schema_name"] or (cte := scope.get(node["table_name"].lower())) is None:
             self.reads.append(read := _Read(table_name(node), Scan()))
-            return [_Column((), field, field, (read,)) for field in ("time", "key")]
+            fields = ("time", "key", "topic") if read.table == _CURRENT_VALUES else ("time", "key")
+            return [_Column((), field, field, (read,)) for field in fields]
         if cte.entry is None:
             return []
         columns = self.query(cte.entry["query_node"], cte.scope)
@@ -208,10 +210,11 @@ class _Walk:
             return
         operand, *values = condition.get("children") or (condition["left"], condition["right"])
         column = _named(columns, operand.get("column_names", ()))
-        if column and column.field == "key" and len(values) <= KEYS_MAX and all(map(is_constant, values)):
+        if column and column.field != "time" and len(values) <= KEYS_MAX and all(map(is_constant, values)):
             keys = tuple(_evaluate(self._database, value, _ONLY_STRINGS) for value in values)
             if all(key is not None and MARK not in key for key in keys):  # a redacted key is not the stored one
-                yield from ((read, Scan(keys=keys)) for read in column.reads)
+                scan = Scan(keys=keys) if column.field == "key" else Scan(topics=keys)
+                yield from ((read, scan) for read in column.reads)
 
 
 def _restrict(scans: _Scans) -> None:
@@ -222,14 +225,19 @@ def _restrict(scans: _Scans) -> None:
 def _both(first: Scan, second: Scan) -> Scan:
     """At least the records that both have."""
     period = range(max(first.period.start, second.period.start), min(first.period.stop, second.period.stop))
-    return Scan(period, keys=first.keys or second.keys)
+    return Scan(period, keys=first.keys or second.keys, topics=first.topics or second.topics)
 
 
 def _either(first: Scan, second: Scan) -> Scan:
     """At least the records that either has."""
     period = range(min(first.period.start, second.period.start), max(first.period.stop, second.period.stop))
-    keys = tuple(dict.fromkeys((*first.keys, *second.keys))) if first.keys and second.keys else ()
-    return Scan(period, keys=keys if len(keys) <= KEYS_MAX else ())
+    return Scan(period, keys=_union(first.keys, second.keys), topics=_union(first.topics, second.topics))
+
+
+def _union(first: tuple[str, ...], second: tuple[str, ...]) -> tuple[str, ...]:
+    """An empty selection stands for everything."""
+    names = tuple(dict.fromkeys((*first, *second))) if first and second else ()
+    return names if len(names) <= KEYS_MAX else ()
 
 
 def _named(columns: Sequence[_Column], path: Sequence[str]) -> _Column | None:

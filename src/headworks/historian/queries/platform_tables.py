@@ -13,6 +13,8 @@ import pyarrow as pa
 from headworks.client import Client
 from headworks.core.alarms.episode_log import EPISODES_MAX
 from headworks.errors import NotFound
+from headworks.foundation.http_client import with_query
+from headworks.historian.queries.scan import Scan
 from headworks.history.files.parquet_columns import TIME
 from headworks.names import EVERY
 from headworks.nodes import identity
@@ -29,9 +31,9 @@ _Row = dict[str, Any]
 _Warn = Callable[[str], None]
 
 
-def _current_values(client: Client, period: range, warn: _Warn) -> Iterator[_Row]:
+def _current_values(client: Client, scan: Scan, warn: _Warn) -> Iterator[_Row]:
     """A value that is no longer valid must not look current in a gauge, so it is only in `last_value`."""
-    for signal, _, reading in _live_readings(client, warn):
+    for signal, _, reading in _live_readings(client, scan, warn):
         value, is_valid = reading["value"], reading["state"] == "good"
         yield signal | {
             "time": _time_ms(reading["at"]),
@@ -44,9 +46,9 @@ def _current_values(client: Client, period: range, warn: _Warn) -> Iterator[_Row
         }
 
 
-def _signals(client: Client, period: range, warn: _Warn) -> Iterator[_Row]:
+def _signals(client: Client, scan: Scan, warn: _Warn) -> Iterator[_Row]:
     live = set[tuple[str, str, str]]()
-    for signal, device, reading in _live_readings(client, warn):
+    for signal, device, reading in _live_readings(client, scan, warn):
         live.update((topic, device["key"], reading["field"]) for topic in (device["topic"], device["shared_topic"]))
         yield signal | {
             "type": "unknown" if reading["quality"] == "bad" else type_of(reading["value"]),
@@ -62,13 +64,16 @@ def _signals(client: Client, period: range, warn: _Warn) -> Iterator[_Row]:
             yield names | details | {"kind": "unknown", "is_live": False}
 
 
-def _live_readings(client: Client, warn: _Warn) -> Iterator[tuple[_Row, _Row, _Row]]:
+def _live_readings(client: Client, scan: Scan, warn: _Warn) -> Iterator[tuple[_Row, _Row, _Row]]:
     """The columns that name each signal, its device, and its reading.
 
     A query cannot read another node's own topic, so such a signal has the shared topic with its history.
     """
     here = identity.load(client.home)
-    response = client.call("GET", "/v1/devices", limit=DEVICES_MAX, redacted=1, order="natural", node=EVERY)
+    keys = scan.keys if all(scan.keys) else ()
+    topic = scan.topics[0] if len(scan.topics) == 1 and here is None else None  # the filter ignores shared topics
+    query = {"key": keys, "topic": topic, "limit": DEVICES_MAX, "redacted": 1, "order": "natural", "node": EVERY}
+    response = client.call("GET", with_query("/v1/devices", query))
     _warn_of_nodes(response, warn)
     if response["omitted"] or response["total"] > len(response["devices"]):
         warn("some devices are missing, because there are too many")
@@ -82,9 +87,9 @@ def _live_readings(client: Client, warn: _Warn) -> Iterator[tuple[_Row, _Row, _R
                 yield names | {"field": reading["field"]}, device, reading
 
 
-def _alarms(client: Client, period: range, warn: _Warn) -> Iterator[_Row]:
+def _alarms(client: Client, scan: Scan, warn: _Warn) -> Iterator[_Row]:
     """The episodes that were open in the period, oldest first."""
-    since_s, until_s = _seconds(period)
+    since_s, until_s = _seconds(scan.period)
     response = client.call("GET", "/v1/alerts/history", since=since_s, until=until_s, limit=EPISODES_MAX, redacted=1)
     _warn_of_nodes(response, warn)
     if response["more"]:
@@ -112,9 +117,9 @@ def _alarms(client: Client, period: range, warn: _Warn) -> Iterator[_Row]:
         }
 
 
-def _writes(client: Client, period: range, warn: _Warn) -> Iterator[_Row]:
+def _writes(client: Client, scan: Scan, warn: _Warn) -> Iterator[_Row]:
     """The writes to devices in the period, oldest first."""
-    since_s, until_s = _seconds(period)
+    since_s, until_s = _seconds(scan.period)
     response = client.call("GET", "/v1/writes", since=since_s, until=until_s, limit=WRITES_MAX, node=EVERY)
     _warn_of_nodes(response, warn)
     if len(response["writes"]) == WRITES_MAX:
@@ -154,7 +159,7 @@ def _time_ms(at: float | None) -> int | None:
 
 class _Table(NamedTuple):
     columns: dict[str, pa.DataType]
-    rows: Callable[[Client, range, _Warn], Iterable[_Row]]
+    rows: Callable[[Client, Scan, _Warn], Iterable[_Row]]
 
 
 TABLES = {
@@ -185,12 +190,12 @@ TABLES = {
 }
 
 
-def read_table(client: Client, name: str, period: range) -> tuple[pa.Table, list[str]]:
-    """A table and its warnings. `period` applies only to `alarms` and `writes`."""
+def read_table(client: Client, name: str, scan: Scan) -> tuple[pa.Table, list[str]]:
+    """A table and its warnings. It may have more rows than the scan needs."""
     if name not in TABLES:
         raise NotFound(f"cannot find the table {SCHEMA}.{name}", hint=f"its tables are {', '.join(TABLES)}")
     table, warnings = TABLES[name], list[str]()
-    rows = list(table.rows(client, period, warnings.append))
+    rows = list(table.rows(client, scan, warnings.append))
     return pa.Table.from_pylist(rows, pa.schema(table.columns)), warnings
 
 

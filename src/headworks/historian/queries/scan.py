@@ -25,11 +25,15 @@ TableName = tuple[str, str]  # the schema may be empty
 
 
 class Scan(NamedTuple):
-    """The records in `period` are needed. If these are set, only those with the `keys` are, or any `rows` of them."""
+    """The records in `period` are needed. If these are set, only those with the `keys` are, or any `rows` of them.
+
+    `topics` is like `keys`, for the tables that have the signals of several topics.
+    """
 
     period: range = ALL_TIME
     rows: int | None = None
     keys: tuple[str, ...] = ()
+    topics: tuple[str, ...] = ()
 
 
 def table_name(node: Any) -> TableName:

@@ -165,7 +165,8 @@ class TableCatalog:
 
     def _platform_table(self, name: str, directory: Path) -> Files:
         self.unfiltered.add((platform_tables.SCHEMA, name))
-        table, warnings = platform_tables.read_table(self._client(), name, self.scan.period)
+        scan = self.scan_of(platform_tables.SCHEMA, name)._replace(period=self.scan.period)
+        table, warnings = platform_tables.read_table(self._client(), name, scan)
         for warning in warnings:
             self.warn(f"{platform_tables.SCHEMA}.{name}: {warning}")
         pq.write_table(table, path := directory / "table.parquet")

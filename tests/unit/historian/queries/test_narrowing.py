@@ -52,6 +52,14 @@ def test_conditions_narrow_the_scan(database, sql, expected):
     assert scans_of(database, sql) == {"t": expected}
 
 
+def test_only_current_values_are_narrowed_by_topic(database):
+    condition = "where topic = 'raw' and key = 'a' or topic = 'clean' and key = 'b'"
+    expected = Scan(keys=("a", "b"), topics=("raw", "clean"))
+    assert scans_of(database, f"from platform.current_values {condition}") == {"current_values": expected}
+    assert scans_of(database, f"from platform.signals {condition}") == {"signals": Scan(keys=("a", "b"))}
+    assert scans_of(database, "from platform.current_values where topic = 'raw' or key = 'a'") == {}
+
+
 @pytest.mark.parametrize("now", ["now()", "current_timestamp"])
 def test_a_bound_can_be_relative_to_now(database, now):
     scans = scans_of(database, f"from t where time between {now} - interval '1 day' and {now}")
@@ -140,7 +148,7 @@ def test_narrowing_changes_no_result(database):
 
     def result(sql, scans):
         for name in "tuw":
-            period, _, keys = scans.get(name, Scan())
+            period, _, keys, _ = scans.get(name, Scan())
             where = f"epoch_ms(time) between {period.start} and {period.stop - 1}" + (
                 f" and key in {[*keys]}" * bool(keys)
             )
