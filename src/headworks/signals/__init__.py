@@ -9,6 +9,7 @@ A device is one key in the topic of a live source, and a signal is one of its fi
 records, and `readings.py` turns records into readings. `index.py` keeps the devices sorted and counted, and
 `rechecks.py` tracks which of them have changed. `limits.py` reports dropped devices, and `last_seen.py` keeps those of
 unreachable nodes. `catalog.py` and `live.py` search signals, and `annotations.py` selects the marks of a trend.
+`named_values.py` derives values such as `meter.volts` from the table.
 `writable_readings.py`, `write_limits.py` and `write_access.py` decide whether a write to a device is permitted.
 
 For the history, `collection_log.py` records when each source was collecting, `collection_topics.py` finds the topics

@@ -35,6 +35,7 @@ SNAPSHOT_INTERVAL_S_MIN, SNAPSHOT_INTERVAL_S_MAX = 60.0, 600.0
 SNAPSHOT_BYTES_PER_S = 5000  # on average, between these intervals
 URGENT_INTERVAL_S_MIN = 5.0
 UNSAVED_OFFSETS_MAX = 400_000  # of one topic, which bounds the time of a restoration
+UNSAVED_BYTES_MAX = 128 << 20  # likewise, of a stage that reads all its devices; time alone does not save those
 CACHED_TOPICS_MAX = 1000
 
 
@@ -80,6 +81,9 @@ class DeviceTable:
         self.problem_of = problem_of
         self.clock = clock
         self.on_change: Callable[[], None] = lambda: None  # a device has failed or recovered
+        self.on_records: Callable[[str], object] = lambda stage: None
+        self.wants_values: Callable[[str], bool] = lambda stage: False  # see `DeviceReceipt`
+        self.revision = 0  # increases with each change of the stages or their records
         self._path = directory / SNAPSHOT_NAME
         self._spec = PlatformSpec("", {})
         self._labels: dict[str, TopicLabels] = {}
@@ -87,6 +91,7 @@ class DeviceTable:
         self._indexes: dict[tuple[str, bool], DeviceIndex] = {}  # by stage, and whether it is redacted
         self._digest: tuple[object, str] = (None, "")  # after the facts that it depends on
         self._is_changed = False
+        self._unsaved_bytes = dict[str, int]()  # by stage: the further changes, which its topic can restore
         self._saving = asyncio.Lock()
         self.needs_snapshot = asyncio.Event()  # it has something that the topics cannot restore, or not quickly
         self._saved_offsets = dict[str, int]()  # by stage: the sum of the offsets of its mark
@@ -98,6 +103,7 @@ class DeviceTable:
 
     def restore(self, content: bytes) -> None:
         """Continue from the content of a snapshot."""
+        self.revision += 1
         with suppress(msgspec.DecodeError, UnicodeDecodeError):
             for name, update in msgspec.msgpack.decode(content, type=dict[str, _StoredStage]).items():
                 restored = _before_reboot(update) if update.sent_s > self.clock() else update
@@ -117,16 +123,18 @@ class DeviceTable:
             with suppress(TimeoutError):
                 async with asyncio.timeout(self.snapshot_interval_s):
                     await self.needs_snapshot.wait()
-            await self.save()
+            if self._is_changed or self.needs_snapshot.is_set():
+                await self.save()
             await asyncio.sleep(URGENT_INTERVAL_S_MIN)
 
     async def save(self) -> None:
         """Replace the snapshot if it is outdated. The next call retries after an error."""
         async with self._saving:
             self.needs_snapshot.clear()
-            if not self._is_changed:
+            if not (self._is_changed or self._unsaved_bytes):
                 return
             self._is_changed = False
+            self._unsaved_bytes.clear()
             try:
                 await asyncio.to_thread(files.replace, self._path, self.snapshot(), durable=True)
             except OSError:
@@ -143,6 +151,7 @@ class DeviceTable:
             return
         self._follow_renames(spec)
         self._spec = spec
+        self.revision += 1
         self._labels.clear()
         self._shared_topics.clear()
         for name, stage in list(self.stages.items()):
@@ -172,12 +181,20 @@ class DeviceTable:
         if stage is None or stage.header.topic != update.topic:
             stage = self.stages[name] = StageDevices(replace(update, status=None), self._settings(name, update.topic))
         before = (stage.status, stage.overdue, stage.invalid, stage.missing_since, self.outage(name))
-        mark, essentials = stage.header.mark, _essentials(stage)
+        mark, essentials, outline = stage.header.mark, _essentials(stage), _outline(stage)
         stage.apply(update, batches)
-        self._is_changed |= bool(update.records or batches or update.restored) or stage.header.mark != mark
+        self.revision += 1
+        if update.records or batches:
+            self.on_records(name)
+        has_news = bool(update.records or batches) or stage.header.mark != mark
+        if update.restored or _outline(stage) != outline or (has_news and not stage.status.is_exhaustive):
+            self._is_changed = True
+        elif has_news:
+            size_bytes = sum(len(item.packed) for item in batches) + sum(len(item.value) for item in update.records)
+            self._unsaved_bytes[name] = self._unsaved_bytes.get(name, 0) + size_bytes
         offsets = sum(update.mark.offsets.values()) if update.mark else None
         is_far = offsets is not None and abs(offsets - self._saved_offsets.get(name, -inf)) > UNSAVED_OFFSETS_MAX
-        if is_far or _essentials(stage) != essentials:
+        if is_far or self._unsaved_bytes.get(name, 0) > UNSAVED_BYTES_MAX or _essentials(stage) != essentials:
             self._saved_offsets[name] = offsets or 0
             self._is_changed = True
             self.needs_snapshot.set()
@@ -189,7 +206,7 @@ class DeviceTable:
         """`update`, with the response for the stage."""
         number = self.update(name, update, batches)
         stage = self.stages.get(name)
-        return DeviceReceipt(number, stage.missing_since if stage else None)
+        return DeviceReceipt(number, stage.missing_since if stage else None, wants_values=self.wants_values(name))
 
     def forget(self, key: str, topic: str = "") -> dict[str, list[str]]:
         """Remove a device until its next record. Returns the names that its values may have, by stage."""
@@ -200,6 +217,7 @@ class DeviceTable:
                 polled = [f"{key}.{item.field}" for record in records for item in readings_of(record, stage.header)]
                 removed[name] = [*polled, *(_value_prefix(name) + value for value in (key, *polled))]
                 stage.remove(key)
+                self.revision += 1
                 self._is_changed = True
                 self.on_change()
         return removed
@@ -321,6 +339,12 @@ def _essentials(stage: StageDevices) -> object:
     """The facts that a topic cannot restore. Without a producer ID, it does not show which stage has which keys."""
     producer_id = stage.header.mark.producer_id if stage.header.mark else None
     return stage.lost_s, producer_id, producer_id == -1 and len(stage.latest.by_key)
+
+
+def _outline(stage: StageDevices) -> object:
+    """The facts that make a snapshot worth replacing, even if the next run reads all devices again."""
+    status = stage.status
+    return len(stage.latest), set(stage.before_outage), status.is_stopped, status.value_naming
 
 
 def _before_reboot(update: _StoredStage) -> _StoredStage:

@@ -32,6 +32,7 @@ from headworks.stage.notices import Notices
 from headworks.stage.route import Route
 from headworks.stage.tick.slots import next_slot
 from headworks.streams.log.record_batch import Headers, Record
+lazy from headworks.stage.signals.named_values import NamedValues
 
 MALFORMED = "hw-malformed"
 DRAIN_S_MAX = 60.0  # after an outage, a source that is still at its limit is presumed to be busy
@@ -73,6 +74,7 @@ class LiveSource:
     has_own_thread = False  # it is a `BackgroundSource`
     is_in_tick = False  # it keeps to the grid of the worker's other sources, so that they share their commits
     has_fixed_fields = False  # all records of a key have the same fields, in the same order
+    named_values: NamedValues | None = None
     notes_time = False  # the note is the time of the last batch, from which the next run measures its gap
 
     def __init__(self, route: Route) -> None:
@@ -116,9 +118,9 @@ class LiveSource:
         """What the source has found out about its devices. Called from the reporting thread."""
         return SourceStatus()
 
-    def delayed_keys(self) -> set[str | None]:
+    def delayed_keys(self, delay_s: float = DELAYED_S) -> set[str | None]:
         """The keys in `unread` that have waited for unusually long. Called from the reporting thread."""
-        before_s = time.monotonic() - self.interval_s - DELAYED_S
+        before_s = time.monotonic() - self.interval_s - delay_s
         return {key for key, unread in self._all_unread() if unread.since_s < before_s}
 
     def _all_unread(self) -> list[tuple[str | None, Unread]]:

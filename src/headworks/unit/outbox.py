@@ -83,6 +83,7 @@ class Outbox:
         self._was_connected = self._is_connected = False
         self._backlog: deque[tuple[list[bytes], int]] = deque()  # older than `_values`: see `_pop_oldest_batch`
         self._backlog_bytes = 0
+        self.names_max = NAMES_MAX
         self.overflowed = 0  # the part of `lost` that is due to overflow
         self.lost = 0  # total readings and reports dropped or rejected
         self.encode_values: Callable[[Any], bytes] = encode_json  # a stage has a faster encoder
@@ -113,9 +114,13 @@ class Outbox:
         if not self.may_send_columns:
             self._queue_columns_as_rows()
 
+    def forget_latest_readings(self) -> None:
+        """Do not resend the earlier readings on a new connection."""
+        self._latest_readings = LatestByName()
+
     def _note_latest(self, reading: Reading) -> None:
         latest = self._latest_readings.entries
-        if reading[0] in latest or len(latest) < NAMES_MAX:
+        if reading[0] in latest or len(latest) < self.names_max:
             latest[reading[0]] = reading
 
     def _queue(self, reading: Reading) -> None:

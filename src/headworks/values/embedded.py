@@ -5,16 +5,20 @@ process therefore loses at most a few seconds of readings, and a running source 
 reconnects (`headworks.unit` does). The snapshot is not synced, so after a power failure it may be stale or missing.
 Readings that must not be lost belong in a topic.
 
+The values of devices are `DerivedValues`. Those that a source has streamed instead are saved only by `close`.
+
 docs/contributors/formats/unit-data.md specifies the file.
 """
 
 import asyncio
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
-from heapq import nsmallest
-from itertools import count, repeat
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from functools import cache
+from heapq import merge
+from itertools import count, groupby, islice, repeat, tee
 from pathlib import Path
+from typing import Protocol
 
 import msgspec
 
@@ -22,9 +26,9 @@ from headworks.errors import Unavailable
 from headworks.foundation import files
 from headworks.foundation.latest_by_name import LatestByName
 from headworks.model.report_limits import WHOLE_MAX, WHOLE_MIN, value_fault
-from headworks.names import short
+from headworks.names import short, unit_of
 from headworks.streams.log.journal_writer import JournalWriter
-from headworks.values.types import Changes, Reading, ReadingColumns, Scalar, SetResult, Value, matcher
+from headworks.values.types import Changes, Reading, ReadingColumns, Scalar, SetResult, Value, matcher, matching_names
 
 COPY_NAME = "values.json"
 SNAPSHOT_INTERVAL_S = 5.0
@@ -42,6 +46,25 @@ class Copy(msgspec.Struct, frozen=True):
     schema: str = "hw.values/1"
 
 
+class DerivedValues(Protocol):
+    """Values that are computed on request. A stored value of the same name counts if it has a higher `seq`."""
+
+    def names(self) -> Collection[str]:
+        """All names. Some may have no value."""
+
+    def sorted_names(self) -> Sequence[str]:
+        """`names` in order."""
+
+    def get(self, names: Iterable[str]) -> Iterator[Value | None]:
+        """The value of each name, if it has one. Use them before the next `await`."""
+
+    async def wait_until_current(self, values: Sequence[Value]) -> bool:
+        """Wait if some of these values are from before a crash, and newer ones are expected. Returns whether it did."""
+
+    def is_source(self, writer: str) -> bool:
+        """Whether a writer reads devices, and so publishes its values again after a crash. Any thread may call it."""
+
+
 class WatchQueue:
     """The queue of one watcher: the values at the start of the watch, then each later reading.
 
@@ -49,12 +72,12 @@ class WatchQueue:
     """
 
     def __init__(self, values: Iterable[Value], patterns: Sequence[str], leave: Callable[[WatchQueue], None]) -> None:
+        self.patterns = tuple(patterns)
+        self.derived: dict[str, Value] = {}  # the initial values that a source may repeat when it begins to stream
         self._leave = leave
         self._matches = matcher(patterns)
         self._match_cache: dict[str, bool] = {}  # cache: whether a name matches
-        self._waiting = deque(
-            sorted((value for value in values if self._matches(value.name)), key=lambda value: value.seq)
-        )
+        self._waiting = deque(sorted(values, key=lambda value: value.seq))
         self._limit = max(WAITING_MAX, 2 * len(self._waiting))
         self._dropped = 0
         self._closed = False
@@ -70,12 +93,16 @@ class WatchQueue:
                 if len(cache) >= 2 * NAMES_MAX:
                     cache.clear()
                 matches = cache[value.name] = self._matches(value.name)
-            if matches:
+            if matches and not (self.derived and self._is_repetition(value)):
                 self._waiting.append(value)
         if self._waiting:
             self._wake.set()
         if len(self._waiting) > self._limit:
             self._shorten()
+
+    def _is_repetition(self, value: Value) -> bool:
+        known = self.derived.pop(value.name, None)
+        return known is not None and (known.value, known.at, known.quality) == (value.value, value.at, value.quality)
 
     def _shorten(self) -> None:
         before, first_recent = len(self._waiting), len(self._waiting) - self._limit // 2
@@ -115,7 +142,10 @@ class Embedded:
         self._path = path
         self._values = LatestByName[Value]()
         self._values.entries.update({value.name: value for value in copy.values})
+        self._sorted: Sequence[str] | None = None  # the names of `_values`
         self._seq = copy.seq
+        self._saved_units = set(map(unit_of, {value.by for value in copy.values}))
+        self.derived: DerivedValues | None = None
         self._watches: set[WatchQueue] = set()
         self.on_change: list[Callable[[Sequence[Value], Sequence[str]], None]] = []  # new values, and forgotten names
         self.is_stage: Callable[[str], bool] = lambda writer: False  # only a stage may replace the value of a stage
@@ -123,6 +153,7 @@ class Embedded:
         self._counts = {"readings": 0, "refused": 0, "copies": 0, "copy_errors": 0}
         self._copies = JournalWriter[None](self._write_snapshot, late_s=SNAPSHOT_INTERVAL_S)
         self._is_changed = False  # since the last snapshot began
+        self._final_values: Sequence[Value] | None = None
         self._snapshot_task = asyncio.get_running_loop().create_task(self._copies.run())
 
     async def set(self, readings: Sequence[Reading], by: str) -> SetResult:
@@ -130,9 +161,11 @@ class Embedded:
         refused: dict[str, str] = {}
         taken: list[Value] = []
         is_stage = self.is_stage(by)
+        name_count = len(values)
+        owners = {} if is_stage else self._owning_stages(readings, by)
         for reading in readings:
             name, given = reading.name, reading.value
-            if not is_stage and name in values and (owner := self._values[name].by) != by and self.is_stage(owner):
+            if owner := owners.get(name):
                 refused[name] = f"the stage {short(owner)} owns this value; to change a device, use `hw values write`"
                 continue
             if (name not in values or not _is_plain(given)) and (reason := self._refusal(reading)):
@@ -143,6 +176,8 @@ class Embedded:
             value = values[name] = Value(name, given, at, reading.quality, by, seq)
             taken.append(value)
         self._seq = seq
+        if len(values) > name_count:
+            self._sorted = None
         if refused and _full_reason() in refused.values():
             self.refused_s[by] = time.monotonic()
         self._counts["readings"] += len(taken)
@@ -150,10 +185,20 @@ class Embedded:
         for watch in self._watches:
             watch.offer(taken)
         if taken:
-            self._changed()
+            self._note_write(by)
             for call in self.on_change:
                 call(taken, ())
         return SetResult(len(taken), refused)
+
+    def _owning_stages(self, readings: Sequence[Reading], by: str) -> dict[str, str]:
+        """By name, the stage that has published a value which another writer wants to set."""
+        names = {reading.name for reading in readings}
+        writers = {name: self._values[name].by for name in names if name in self._values.entries}
+        if self.derived is not None:
+            known = self.derived.names()
+            derived = self.derived.get([name for name in names if name in known])
+            writers |= {value.name: value.by for value in derived if value is not None}
+        return {name: writer for name, writer in writers.items() if writer != by and self.is_stage(writer)}
 
     async def set_columns(self, readings: ReadingColumns, by: str) -> SetResult:
         """Like `set`. Valid readings of known names become values only when someone reads them."""
@@ -167,8 +212,16 @@ class Embedded:
             return await self.set(list(map(Reading, *readings.fields())), by)
         self._seq += len(names)
         self._counts["readings"] += len(names)
-        self._changed()
+        self._note_write(by)
         return SetResult(len(names))
+
+    def supersede(self, unit: str) -> int:
+        """Return the `seq` of the values that can now be derived for a unit, which outdate those that it has set."""
+        if unit in self._saved_units:  # or a crash would bring them back
+            self._saved_units.remove(unit)
+            self._changed()
+        self._seq += 1
+        return self._seq
 
     def _refusal(self, reading: Reading) -> str:
         if reason := value_fault(reading.name, reading.value):
@@ -177,24 +230,53 @@ class Embedded:
         return _full_reason() if is_full else ""
 
     async def get(self, names: Sequence[str]) -> list[Value]:
-        return [self._values[name] for name in names if name in self._values.entries]
+        return await self._read(lambda: self._current(names))
+
+    async def _read(self, find: Callable[[], Iterator[Value]]) -> list[Value]:
+        values = [*find()]
+        if self.derived is not None and await self.derived.wait_until_current(values):
+            return [*find()]
+        return values
+
+    def _current(self, names: Iterable[str]) -> Iterator[Value]:
+        names, copies = tee(names)
+        derived_values = repeat(None) if self.derived is None else self.derived.get(copies)
+        for name, derived in zip(names, derived_values, strict=False):
+            stored = self._values[name] if name in self._values.entries else None
+            if derived is not None and (stored is None or stored.seq < derived.seq):
+                yield derived
+            elif stored is not None:
+                yield stored
+
+    def _matching(self, patterns: Sequence[str], after: str = "") -> Iterator[str]:
+        if self._sorted is None:
+            self._sorted = sorted(self._values.entries)
+        derived = () if self.derived is None else self.derived.sorted_names()
+        merged = merge(matching_names(self._sorted, patterns, after), matching_names(derived, patterns, after))
+        return (name for name, _ in groupby(merged))
 
     async def names(self) -> Sequence[str]:
-        return tuple(self._values.entries)
+        return tuple({*self._values.entries, *(() if self.derived is None else self.derived.names())})
 
     async def list(self, patterns: Sequence[str] = (), *, after: str = "", limit: int = 1000) -> list[Value]:
-        matches = matcher(patterns)
-        names = nsmallest(limit, (name for name in self._values.entries if name > after and matches(name)))
-        return [self._values[name] for name in names]
+        return await self._read(lambda: islice(self._current(self._matching(patterns, after)), limit))
 
     async def watch(self, patterns: Sequence[str] = ()) -> WatchQueue:
-        queue = WatchQueue(self._values.values(), patterns, self._watches.discard)
+        values = await self._read(lambda: self._current(self._matching(patterns)))
+        queue = WatchQueue(values, patterns, self._watches.discard)
+        is_source = cache(self._is_source)
+        queue.derived = {value.name: value for value in values if is_source(value.by)}
         self._watches.add(queue)
         return queue
+
+    def watched_patterns(self) -> Collection[tuple[str, ...]]:
+        """The patterns of each watch."""
+        return {watch.patterns for watch in self._watches}
 
     async def forget(self, names: Sequence[str]) -> int:
         removed = [name for name in names if self._values.entries.pop(name, None) is not None]
         if removed:
+            self._sorted = None
             self.refused_s.clear()
             self._seq += 1
             self._changed()
@@ -205,6 +287,13 @@ class Embedded:
     def statistics(self) -> dict[str, int]:
         return {**self._counts, "names": len(self._values.entries), "seq": self._seq, "watches": len(self._watches)}
 
+    def _is_source(self, writer: str) -> bool:
+        return self.derived is not None and self.derived.is_source(writer)
+
+    def _note_write(self, writer: str) -> None:
+        if not self._is_source(writer):
+            self._changed()
+
     def _changed(self) -> None:
         if not self._is_changed:
             self._is_changed = True
@@ -213,7 +302,10 @@ class Embedded:
     def _write_snapshot(self, _: Sequence[None]) -> None:
         """Write the snapshot. Runs in a thread."""
         self._is_changed = False
-        values = self._values.values()
+        values = self._final_values
+        if values is None:
+            is_source = cache(self._is_source)
+            values = [value for value in self._values.values() if not is_source(value.by)]
         try:
             write(self._path, Copy(self._seq, values))
         except OSError as error:
@@ -226,6 +318,11 @@ class Embedded:
         for watch in self._watches:
             watch.end()
         self._snapshot_task.cancel()
+        stored = self._values.values()
+        if any(map(self._is_source, {value.by for value in stored})):
+            current = self._current(value.name for value in stored)
+            self._final_values = [value for value in current if value is self._values[value.name]]
+            self._copies.put(None)
         await asyncio.to_thread(self._copies.close)
 
 

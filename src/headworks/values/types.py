@@ -9,7 +9,9 @@ Read next: `embedded.py`, and `model/report_limits.py` for the valid names and v
 """
 
 import re
-from collections.abc import Callable, Iterable, Sequence
+import sys
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from fnmatch import translate
 from itertools import repeat
 from typing import Any
@@ -20,6 +22,7 @@ from headworks.model.signals.devices import DeviceState
 from headworks.model.signals.validity import Quality
 
 Scalar = float | int | bool | str | None
+_WILDCARD = re.compile(r"[*?[]")
 
 
 class Reading(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -85,3 +88,18 @@ def matcher(patterns: Sequence[str]) -> Callable[[str], bool]:
         return lambda _: True
     combined = re.compile("|".join(translate(pattern) for pattern in patterns))
     return lambda name: combined.match(name) is not None
+
+
+def matching_names(names: Sequence[str], patterns: Sequence[str], after: str = "") -> Iterator[str]:
+    """The sorted `names` that match and follow `after`. It visits only those that begin like one of the patterns."""
+    matches = matcher(patterns)
+    position = bisect_right(names, after)
+    for start, stop in sorted(_range_of(names, pattern) for pattern in patterns or ["*"]):
+        yield from filter(matches, map(names.__getitem__, range(max(start, position), stop)))
+        position = max(position, stop)
+
+
+def _range_of(names: Sequence[str], pattern: str) -> tuple[int, int]:
+    prefix = _WILDCARD.split(pattern, maxsplit=1)[0]
+    last = prefix if prefix == pattern else prefix + chr(sys.maxunicode)
+    return bisect_left(names, prefix), bisect_right(names, last)

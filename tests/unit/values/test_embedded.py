@@ -12,7 +12,7 @@ import pytest
 from headworks.signals.limits import LASTS_S, value_limit_conditions
 from headworks.values import Reading, embedded
 from headworks.values.embedded import open_values
-from headworks.values.types import ReadingColumns
+from headworks.values.types import ReadingColumns, matcher, matching_names
 
 
 def test_a_truncated_snapshot_opens_as_empty(tmp_path: Path) -> None:
@@ -30,6 +30,20 @@ def test_a_truncated_snapshot_opens_as_empty(tmp_path: Path) -> None:
         assert [value.name for value in embedded.read(path).values] == ["b"]
 
     asyncio.run(body())
+
+
+def test_a_lookup_in_sorted_names_finds_the_same_as_a_scan() -> None:
+    chance = Random(0)
+    names = sorted({"".join(chance.choices("ab.ü", k=chance.randint(1, 4))) for _ in range(200)})
+    for _ in range(500):
+        patterns = [
+            "".join(chance.choices([*"ab.*?", "[ab]"], k=chance.randrange(4))) for _ in range(chance.randrange(4))
+        ]
+        after = chance.choice(["", *names[::40]])
+        matches = matcher(patterns)
+        assert list(matching_names(names, patterns, after)) == [
+            name for name in names if name > after and matches(name)
+        ]
 
 
 def test_existing_names_stay_writable_at_the_name_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -154,7 +154,7 @@ def newest_values(home: Path) -> bytes | None:
 
 
 def _newest_devices(home: Path) -> bytes | None:
-    """Like `newest_values`. With None, the backup has the stored file, which is up to ten minutes old."""
+    """Like `newest_values`. With None, the backup has the stored file, which may be much older."""
     if pid_of(home, "system") is None:
         return None
     status, content = Client(home, away_s=OUTAGE_TIMEOUT_S).exchange("GET", "/v1/devices/snapshot")

@@ -29,6 +29,7 @@ from headworks.model.stage.specs import TargetState
 from headworks.model.state import Run, State
 from headworks.names import app_of, instance_of, unit_of
 from headworks.signals.last_seen import LastSeen
+from headworks.signals.named_values import DeviceValues
 from headworks.signals.table import DeviceTable
 from headworks.store import Store
 from headworks.system.alarms.rule_progress import SharedProgress
@@ -107,6 +108,7 @@ class UnitData:
         self.writes = StageWrites()
         self.tables = SharedTables(home / Layout.SHARED_DATA)
         self.values: Embedded
+        self.device_values: DeviceValues
         self.devices = DeviceTable(home / Layout.STORE_FOLDER, self._stage_problem)
         self.devices.on_change = controller.conditions.notify
         self.last_seen = LastSeen()
@@ -128,6 +130,7 @@ class UnitData:
         """Load the stored data and subscribe to the loop's commits."""
         self.values = await open_values(self._directory)
         self.values.is_stage = self._is_stage
+        self.device_values = DeviceValues(self.devices, self.values)
         await self.devices.load()
         await self.incidents.load()
         await self.pushes.load()

@@ -7,9 +7,11 @@ import asyncio
 import time
 from collections.abc import Sequence
 from datetime import datetime
+from functools import partial
 from operator import attrgetter
 
 from asyncua.ua.uaerrors import UaStatusCodeError
+from msgspec.structs import replace
 
 from headworks.connector_api.lists.device_lists import column_types
 from headworks.connector_api.polling.driver import WriteRefused
@@ -18,13 +20,14 @@ from headworks.connectors.opcua.runtime.change_records import ChangeColumns
 from headworks.connectors.opcua.runtime.limits import status_of
 from headworks.connectors.opcua.runtime.monitored_items import MonitoredItems
 from headworks.connectors.opcua.runtime.rows import SampledRow, sampled_rows
-from headworks.connectors.opcua.runtime.session import Circumstances, OpcUaSession, connected
+from headworks.connectors.opcua.runtime.session import Circumstances, OpcUaSession, connected, stored_value
 from headworks.connectors.opcua.runtime.subscription import OpcUaSubscription, Updates
 from headworks.connectors.opcua.runtime.variables import Variable, declared_variables, subtree_variables
 from headworks.foundation.durations import duration
 from headworks.foundation.sizes import first_few
 from headworks.model.records.field_types import FLOAT64, TEXT, FieldType
 from headworks.model.signals.device_readings import DeviceFault, SourceStatus
+from headworks.model.signals.named_values import ValueNaming
 from headworks.native import event_loop
 from headworks.records.typed_records import types_header
 from headworks.stage.interface import Preview
@@ -34,7 +37,7 @@ from headworks.stage.route import Route
 from headworks.stage.signals.background_source import BackgroundSource
 from headworks.stage.signals.clock_offsets import ClockOffsets
 from headworks.stage.signals.device_time import ARRIVAL_TYPES, SKEW_MS_MAX
-from headworks.stage.signals.named_values import publish_values
+from headworks.stage.signals.named_values import NamedValues
 from headworks.stage.signals.sender_clock import JITTER_MS_MAX, SenderClock
 from headworks.streams.log.record_batch import Record
 from headworks.unit.outbox import ReadingColumns
@@ -48,6 +51,7 @@ class OpcUaSource(BackgroundSource):
     """See `BackgroundSource`."""
 
     contents = "changes"
+    named_values: NamedValues
     recovery_message = "the subscription has recovered"
 
     def __init__(self, route: Route) -> None:
@@ -56,6 +60,8 @@ class OpcUaSource(BackgroundSource):
         self._prefix = route.source.options.get("name") or route.stage_name
         self._sample_s = duration(route.source.options.get("sample", "0s"))
         self.has_fixed_fields = not self._sample_s  # a row changes with its subtree
+        self.named_values = NamedValues(ValueNaming(prefix=self._prefix))
+        self.named_values.are_in_records = not (self._sample_s or "backfill" in route.source.options)
         variables = declared_variables(route.spec)
         self._subscription = OpcUaSubscription(
             self.address,
@@ -119,10 +125,28 @@ class OpcUaSource(BackgroundSource):
 
     def _on_updates(self, updates: Updates, age_s: float) -> None:
         changes = ChangeColumns(updates, time.time_ns() // 1_000_000 - int(age_s * 1000), self._correction_ms)
+        self._note_types(changes)
         if not self._sample_s:
             self._store(changes)
-        names, at = self._value_names(updates.variables), changes.arrival_ms / 1000
-        publish_values(ReadingColumns(names, list(changes.values), [at] * len(names), changes.of_scans("quality")))
+        self.named_values.add(partial(self._named_readings, changes))
+
+    def _note_types(self, changes: ChangeColumns) -> None:
+        """Report the variables whose type a record does not show."""
+        if {bool, int}.isdisjoint(map(type, changes.values)):
+            return
+        naming = self.named_values.naming
+        readings = list(zip(map(attrgetter("name"), changes.variables), changes.values, strict=True))
+        booleans = {name for name, value in readings if type(value) is bool}
+        integers = {name for name, value in readings if type(value) is int and type(stored_value(value)) is str}
+        if not (booleans <= naming.booleans and integers <= naming.integers):
+            booleans |= naming.booleans
+            integers |= naming.integers
+            self.named_values.naming = replace(naming, booleans=frozenset(booleans), integers=frozenset(integers))
+
+    def _named_readings(self, changes: ChangeColumns) -> ReadingColumns:
+        names = self._value_names(changes.variables)
+        times = [changes.arrival_ms / 1000] * len(names)
+        return ReadingColumns(names, list(changes.values), times, changes.of_scans("quality"))
 
     def _store(self, changes: ChangeColumns) -> None:
         if self._delay_s != self._subscription.delay_s:

@@ -60,6 +60,8 @@ async def values(context: ApiContext, http: Http) -> Values:
         listed = await context.unit_data.values.get(names[start : start + limit])
         return Values(context.unit_data.devices.with_states(listed), len(names))
     listed = await context.unit_data.values.list(query.getlist("name"), after=query.get("after", ""), limit=limit)
+    if is_for_units(http.url.path):
+        context.unit_data.device_values.note_read(listed)
     return Values(context.unit_data.devices.with_states(listed))
 
 
