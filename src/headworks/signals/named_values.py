@@ -12,7 +12,7 @@ from math import inf
 from typing import NamedTuple
 
 from headworks.model.signals.device_readings import HEARTBEAT_S, LatestRecord
-from headworks.model.signals.named_values import NamedReading, ValueNaming, within_limits
+from headworks.model.signals.named_values import ValueNaming, within_limits
 from headworks.names import unit_of
 from headworks.signals.states import StageDevices
 from headworks.signals.table import DeviceTable
@@ -65,16 +65,11 @@ class DeviceValues:
     def get(self, names: Iterable[str]) -> Iterator[Value | None]:
         """See `DerivedValues`. It decodes each record once."""
         self._refresh()
-        decoded = cache(self._decoded)
+        values_of = cache(self._values_of)
         for name in names:
-            candidates = [
-                (stage, *decoded(stage, self._stages[stage].keys[name])) for stage in self._owners.get(name, ())
-            ]
-            if len(candidates) > 1:
-                candidates.sort(key=lambda candidate: -candidate[1].stored_s)
-            yield next(
-                (self._value(name, stage, readings) for stage, _, readings in candidates if name in readings), None
-            )
+            owners = self._owners.get(name, ())
+            stage = self._latest_owner(name) if len(owners) > 1 else next(iter(owners), None)
+            yield None if stage is None else values_of(stage, self._stages[stage].keys[name]).get(name)
 
     async def wait_until_current(self, values: Sequence[Value]) -> bool:
         """See `DerivedValues`."""
@@ -103,16 +98,22 @@ class DeviceValues:
         stages = {unit_of(writer) for writer in {value.by for value in values}} & self._table.stages.keys()
         self._read_s |= dict.fromkeys(stages, time.monotonic())
 
-    def _value(self, name: str, stage: str, readings: dict[str, NamedReading]) -> Value:
-        value, at, quality = readings[name]
-        return Value(name, within_limits(value), at, quality, stage, self._seqs.get(stage, 0))
+    def _latest_owner(self, name: str) -> str:
+        return max(self._owners[name], key=lambda stage: self._record(stage, self._stages[stage].keys[name]).stored_s)
 
-    def _decoded(self, name: str, key: str) -> tuple[LatestRecord, dict[str, NamedReading]]:
+    def _record(self, stage: str, key: str) -> LatestRecord:
         """Records with other fields are from an earlier configuration, so only the newest counts."""
-        stage = self._table.stages[name]
-        record = stage.latest.of_key(key)[-1]
-        assert stage.status.value_naming is not None
-        return record, stage.status.value_naming.readings(key, record.value, record.time_ms)
+        return self._table.stages[stage].latest.of_key(key)[-1]
+
+    def _values_of(self, stage: str, key: str) -> dict[str, Value]:
+        naming = self._table.stages[stage].status.value_naming
+        assert naming is not None
+        record = self._record(stage, key)
+        seq = self._seqs.get(stage, 0)
+        return {
+            name: Value(name, within_limits(value), at, quality, stage, seq)
+            for name, (value, at, quality) in naming.readings(key, record.value, record.time_ms).items()
+        }
 
     def _note_records(self, name: str) -> None:
         status = self._table.stages[name].status

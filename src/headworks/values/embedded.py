@@ -307,7 +307,7 @@ class Embedded:
             is_source = cache(self._is_source)
             values = [value for value in self._values.values() if not is_source(value.by)]
         try:
-            write(self._path, Copy(self._seq, values))
+            write(self._path, Copy(self._seq, [*values]))
         except OSError as error:
             self._counts["copy_errors"] += 1
             self._is_changed = True

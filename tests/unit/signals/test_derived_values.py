@@ -108,6 +108,18 @@ def test_values_are_derived_without_a_stream(tmp_path):
     run(tmp_path, scenario)
 
 
+def test_a_device_that_has_moved_has_the_values_of_its_new_stage(tmp_path):
+    async def scenario(plant):
+        await plant.poll(a={"volts": 1})
+        plant.table.stages["main/former"] = plant.table.stages.pop(STAGE)
+        plant.feed = DeviceFeed("readings", "modbus", {}, lambda: plant.now_s)
+        plant.confirmed = 0
+        await plant.poll(a={"volts": 2})
+        assert [(value.value, value.by) for value in await plant.engine.list()] == [(2, STAGE)]
+
+    run(tmp_path, scenario)
+
+
 def test_a_watcher_gets_each_reading_once_and_the_stream_ends_with_it(tmp_path):
     async def scenario(plant):
         await plant.poll(a={"volts": 0}, b={"volts": 0})
