@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple
 
-from starlette.websockets import WebSocketDisconnect
+lazy from starlette.websockets import WebSocketDisconnect
 
 from headworks.model.signals.writes import OUTCOME_S_MAX, StageWrite, WriteResult
 
