@@ -78,6 +78,7 @@ class DeviceFilter(NamedTuple):
     labels: Sequence[str] = ()
     state: str = ""
     order: Order = "key"
+    readings_max: int = READINGS_MAX  # of a connected device; its labels may add to them
 
     @property
     def is_natural(self) -> bool:
@@ -157,7 +158,7 @@ def select(table: DeviceTable, chosen: DeviceFilter, page: slice) -> Selection:
         counts[run.state] += len(run.keys)
     listed = [run for run in runs if chosen.fits_state(run.state)]
     devices = [
-        _device(table, name, indexes[name], key, outage=outages[name], now_s=now_s)
+        _device(table, name, indexes[name], key, outage=outages[name], now_s=now_s, readings_max=chosen.readings_max)
         for _, _, name, key in _page(listed, chosen.order, page)
     ]
     return Selection(devices, _length(listed), state_counts(counts), label_values(pairs))
@@ -315,7 +316,16 @@ def describe_device(table: DeviceTable, name: str, stored_key: str, redactor: Re
     return _device(table, name, index, stored_key, outage=table.outage(name), now_s=table.clock())
 
 
-def _device(table: DeviceTable, name: str, index: DeviceIndex, stored_key: str, *, outage: str, now_s: float) -> Device:
+def _device(
+    table: DeviceTable,
+    name: str,
+    index: DeviceIndex,
+    stored_key: str,
+    *,
+    outage: str,
+    now_s: float,
+    readings_max: int = READINGS_MAX,
+) -> Device:
     stage, redactor, key = index.stage, index.redactor, index.shown(stored_key)
     health = stage.health(stored_key, outage, now_s)
     records = stage.records(stored_key)
@@ -324,9 +334,12 @@ def _device(table: DeviceTable, name: str, index: DeviceIndex, stored_key: str, 
         records = [replace(record, key=key, value=redactor.known_bytes(record.value)) for record in records]
     readings = dict[str, DeviceReading]()
     timing = stage.timing(stored_key)
+    label_count = len(index.labels[stored_key]) + len(stage.settings.labels.fields)
+    count = READINGS_MAX if health.state == "disconnected" else min(READINGS_MAX, readings_max + label_count)
     for record in records:
         is_outdated = stage.is_outdated(record, timing, now_s)
-        for reading in readings_of(record, stage.header, stage.numeric.get(stored_key, ())):
+        listed = readings_of(record, stage.header, stage.numeric.get(stored_key, ()))
+        for reading in listed if readings else islice(listed, count):  # a later record may replace any reading
             if reading.value is None and reading.field in stage.settings.labels.fields:
                 continue  # an empty cell of a list is not a failed reading
             state = reading_state(health.state, reading.quality, is_outdated=is_outdated)
@@ -339,7 +352,7 @@ def _device(table: DeviceTable, name: str, index: DeviceIndex, stored_key: str, 
         running=table.problem_of(name) is not None,
         at=records[-1].time_ms / 1000 if records else 0.0,
         quality=quality,
-        readings=list(readings.values())[:READINGS_MAX],
+        readings=list(readings.values())[:count],
         state=health.state,
         reason=redactor.known(health.reason) if redactor else health.reason,
         interval_s=round(health.interval_s, 1),

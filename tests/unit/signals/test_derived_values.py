@@ -17,6 +17,7 @@ from headworks.model.signals.named_values import ValueNaming
 from headworks.records.doubtful_readings import poll_headers
 from headworks.signals import table
 from headworks.signals.named_values import DeviceValues
+from headworks.signals.search import DeviceFilter, select
 from headworks.stage.run_context import RunContext, run_context
 from headworks.stage.signals.feed import DeviceFeed
 from headworks.stage.signals.named_values import LINGER_S, NamedValues
@@ -116,6 +117,17 @@ def test_a_device_that_has_moved_has_the_values_of_its_new_stage(tmp_path):
         plant.confirmed = 0
         await plant.poll(a={"volts": 2})
         assert [(value.value, value.by) for value in await plant.engine.list()] == [(2, STAGE)]
+
+    run(tmp_path, scenario)
+
+
+def test_a_list_of_devices_can_omit_their_further_readings(tmp_path):
+    async def scenario(plant):
+        await plant.poll(a={"x": 1, "y": 1, "z": 1}, b={"x": 1, "y": 1, "z": 1})
+        await plant.poll(b={"u": 2, "v": 2, "x": 2})
+        devices = select(plant.table, DeviceFilter(readings_max=2), slice(None)).devices
+        listed = [{reading.field: reading.value for reading in device.readings} for device in devices]
+        assert listed == [{"x": 1, "y": 1}, {"x": 2, "y": 1}]
 
     run(tmp_path, scenario)
 

@@ -114,6 +114,8 @@ def devices(
     PATTERNS are keys or glob patterns such as `pump-*`.
     """
     query = {"key": patterns, "label": labels, "state": state or "", "order": "natural", "limit": DEVICES_MAX}
+    if cli.form in ("table", "wide", "name"):
+        query["readings"] = READINGS_SHOWN + 1  # one more shows that the list goes on
     response = cli.client().fetch(Devices, "GET", with_query("/v1/devices", {**query, "search": search, "node": EVERY}))
     for missing in response.get("unreachable", ()):
         cli.message(f"warning: node {missing['node']} is unreachable, so its devices may be missing", "yellow")
