@@ -30,6 +30,7 @@ from headworks.stage.transforms.transform import Result, Transform, Unchanged
 from headworks.streams.client.interface import END
 from headworks.streams.log.record_batch import Record
 lazy from headworks.stage.signals.background_source import BackgroundSource
+lazy from headworks.stage.signals.named_values import LATE_S
 lazy from headworks.stage.signals.writes import accept_writes
 
 MARK_S, IDLE_MARK_S = 10.0, 300.0  # between the marks of a stage that writes, and of one that does not
@@ -53,6 +54,8 @@ class LiveSourceDelivery(Delivery):
         self._tick: Tick | None = None
         self._is_exhaustive: bool | None = None  # if so, the source rates its readings itself
         self.feed.has_fixed_fields = source.has_fixed_fields and isinstance(transform, Unchanged)
+        if source.named_values is not None and not isinstance(transform, Unchanged):
+            source.named_values.are_in_records = False
         self._may_filter = bool(route.spec.program or route.spec.plugin or _FILTER.search(route.spec.sql))
         has_own_keys = "key" in dict(route.spec.fields) or _KEY_COLUMN.search(route.spec.sql)
         self._may_change_keys = bool(route.spec.program or route.spec.plugin or has_own_keys)
@@ -75,6 +78,8 @@ class LiveSourceDelivery(Delivery):
         """The source's status and the new records, if they are due. A filter's gaps say nothing about a device."""
         source = self._live_source
         status, (connected_s, recovery) = source.status(), source.connection
+        if source.named_values is not None:
+            status = source.named_values.observe(status, is_needed=self.feed.wants_values or self._is_table_behind())
         delayed = source.delayed_keys()
         may_be_any_device = bool(delayed) and (ANY_DEVICE in delayed or self._may_change_keys)
         self.feed.observe(
@@ -91,6 +96,13 @@ class LiveSourceDelivery(Delivery):
             )
         )
         return self.feed.due_update()
+
+    def _is_table_behind(self) -> bool:
+        """Whether the device table gets readings late, or not at all."""
+        source, since = self._live_source, self._busy_since
+        if source.interval_s > COMMIT_INTERVAL_S or self.progress.problem or self.progress.dead:
+            return True
+        return bool(source.delayed_keys(LATE_S)) or (since is not None and time.monotonic() - since > LATE_S)
 
     def _blockage(self) -> str:
         since = self._busy_since

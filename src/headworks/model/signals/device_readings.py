@@ -18,6 +18,7 @@ from typing import cast
 import msgspec
 
 from headworks.foundation.latest_by_name import HeldBatches
+from headworks.model.signals.named_values import ValueNaming
 from headworks.model.signals.validity import Recovery
 
 PATH = "/v1/self/stage/devices"
@@ -70,6 +71,8 @@ class SourceStatus(msgspec.Struct, frozen=True, omit_defaults=True):
     poll_s: float = 0.0  # the interval of a source whose polls need not return the same devices
     delayed: frozenset[str] = frozenset()  # the devices whose newer input has long been waiting to be read
     is_delayed: bool = False  # likewise, but the input may be of any device
+    value_naming: ValueNaming | None = None  # of a source whose records have its named values
+    streams_values: bool = False  # it also sends them as such, and they take precedence
 
     @property
     def is_subscription(self) -> bool:
@@ -156,6 +159,7 @@ class DeviceReceipt(msgspec.Struct, frozen=True):
     number: int
     missing_since: TopicMark | None = None
     accepts_batches: bool = True  # a stage of 0.6.0 otherwise sends single records
+    wants_values: bool = True  # someone watches the stage's named values; 0.6.0 cannot derive them
 
 
 _Identity = str | tuple[str, int]

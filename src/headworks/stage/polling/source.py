@@ -21,6 +21,7 @@ from headworks.foundation.durations import duration
 from headworks.foundation.sizes import first_few
 from headworks.model.records.field_types import TEXT
 from headworks.model.signals.device_readings import SourceStatus
+from headworks.model.signals.named_values import ValueNaming
 from headworks.model.signals.validity import Quality
 from headworks.native import event_loop
 from headworks.records.doubtful_readings import poll_headers
@@ -34,9 +35,8 @@ from headworks.stage.polling.preview_table import preview_table
 from headworks.stage.polling.rounds import read_round_of
 from headworks.stage.route import Route
 from headworks.stage.signals.background_source import BackgroundSource
-from headworks.stage.signals.named_values import publish_values
+from headworks.stage.signals.named_values import NamedValues
 from headworks.streams.log.record_batch import Headers, Record
-from headworks.unit.outbox import ReadingColumns
 lazy from headworks.stage.signals.write_attempt import WriteAttempt
 
 GATHER_S = 0.2  # the records of a round wait this long for slower lines
@@ -47,11 +47,10 @@ PROMPT_S = 2.0  # a round that is due this soon shows the result of a write
 
 
 class _Output(NamedTuple):
-    """The constant parts of a device's records and live values."""
+    """The constant parts of a device's records."""
 
     key: bytes
     headers: Headers
-    value_names: list[str]
 
 
 class PolledSource(BackgroundSource):
@@ -59,6 +58,7 @@ class PolledSource(BackgroundSource):
 
     _poller: Poller  # while it collects
     has_fixed_fields = True
+    named_values: NamedValues
     outage_hint = "check the address and the connection"
 
     def __init__(self, route: Route, driver: Driver[Any], devices: Sequence[PolledDevice]) -> None:
@@ -76,7 +76,8 @@ class PolledSource(BackgroundSource):
         self._rounds_due: dict[PolledLine, int] = {}  # for each busy line, since its current round began
         self._unexplained: dict[PolledLine, int] = {}  # skipped polls, which need no warning if the line has failed
         self._records: list[Record] = []
-        self._values = ReadingColumns([], [], [], [])
+        columns = frozenset(name for polled in devices for name in polled.columns if name not in polled.fields)
+        self.named_values = NamedValues(ValueNaming(columns))
         self._flush_timer: asyncio.TimerHandle | None = None
         self._has_written = asyncio.Event()
 
@@ -225,25 +226,16 @@ class PolledSource(BackgroundSource):
         self.missed.skipped(polls, self._schedule.every_s, is_reported=is_reported, example=example)
 
     def _add(self, state: DeviceState) -> None:
-        key, headers, value_names = self._outputs[state]
+        key, headers = self._outputs[state]
         time_ms, readings = time.time_ns() // 1_000_000, state.readings.values()
         quality: Quality = "good"
-        names, values, times, qualities = self._values
         if state.reasons or None in readings:
             invalid = [name for name, reading in state.readings.items() if reading is None]
             suspect = state.reasons.keys() - invalid
             quality = "bad" if invalid else "uncertain"
             headers += poll_headers(quality, invalid, suspect)
-            qualities += [
-                "bad" if name in invalid else "uncertain" if name in suspect else "good" for name in state.fields
-            ]
-        else:
-            qualities += ["good"] * len(readings)
         value = msgspec.json.encode({**state.columns, **state.readings, "quality": quality})
         self._records.append(Record(key, value, headers, time_ms))
-        names += value_names
-        values += readings
-        times += [time_ms / 1000] * len(readings)
 
     def _flush_after(self, delay_s: float) -> None:
         loop = asyncio.get_running_loop()
@@ -254,8 +246,8 @@ class PolledSource(BackgroundSource):
     def _flush(self) -> None:
         if self._records:
             self.emit(self._records)
-            publish_values(self._values)
-            self._records, self._values = [], ReadingColumns([], [], [], [])
+            self.named_values.add_polls(self._records, self._schedule.every_s)
+            self._records = []
         if self._rounds_due:
             self._flush_after(LATE_S)
         elif self._flush_timer is not None:
@@ -276,8 +268,7 @@ def _prepare_loop() -> None:
 
 
 def _output_of(state: DeviceState, headers: Headers) -> _Output:
-    name = state.device.name
-    return _Output(name.encode(), headers, [f"{name}.{field}" for field in state.fields])
+    return _Output(state.device.name.encode(), headers)
 
 
 def _headers_by_device(devices: Sequence[PolledDevice], *, is_list: bool) -> dict[str, Headers]:

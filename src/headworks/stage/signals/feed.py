@@ -118,6 +118,7 @@ class DeviceFeed:
         self._restoring: threading.Thread | None = None
         self._template = DeviceUpdate(os.urandom(8).hex(), 0, topic, source, units, [])
         self.has_fixed_fields = False  # see `LiveSource`
+        self.wants_values = False  # see `DeviceReceipt`
         self._shapes: dict[bytes | None, int] = {}  # by key, if the fields are fixed
         self._clock = clock
         self._latest = LatestRecords()
@@ -320,6 +321,7 @@ class DeviceFeed:
     def confirm(self, receipt: DeviceReceipt) -> None:
         """Note the response to the last `due_update`."""
         self._confirmed = receipt.number
+        self.wants_values = receipt.wants_values
         with self._lock:
             self._forget_batches(receipt.number)
         self._sent_at, self._sent_status = self._offered

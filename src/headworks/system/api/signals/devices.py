@@ -16,11 +16,12 @@ from headworks.model.signals.device_readings import BYTES_MAX, PATH, BatchedUpda
 from headworks.model.signals.devices import STATES, DeviceState, Labels
 from headworks.signals.causes import Causes
 from headworks.signals.index import label_values, natural, redacted
+from headworks.signals.readings import READINGS_MAX
 from headworks.signals.search import FAILED, Device, DeviceFilter, Order, select, sort_key, state_counts
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.redacted import redactor_for
-from headworks.system.api.request_body import content, number, unit_of
+from headworks.system.api.request_body import calling_node, content, number, unit_of
 from headworks.system.unit_data.unit_data import CallingRun
 from headworks.values import SetResult
 
@@ -124,7 +125,7 @@ async def _last_seen(
     "/v1/devices",
     role="viewer",
     query=("search", "topic", "key*", "label*", "state", "order", "quality", "redacted"),
-    numbers=("offset", "limit"),
+    numbers=("offset", "limit", "readings"),
     anywhere=True,
     stand_ins=_last_seen,
 )
@@ -132,6 +133,7 @@ async def devices(context: ApiContext, http: Http) -> Devices:
     """List the state, labels and latest readings of each device.
 
     `state` is `good`, `bad`, `stale`, `disconnected` or `failed`. `order` is `key`, `natural` or `state`.
+    With `readings`, a device may omit those beyond that number.
     """
     table = context.unit_data.devices
     offset = int(number(http, "offset", 0, OFFSET_MAX))
@@ -142,6 +144,8 @@ async def devices(context: ApiContext, http: Http) -> Devices:
         stages = (unit.stage for unit in spec.units.values() if unit.stage)
         rule_topics = {stage.rule.name: stage.source for stage in stages if stage.rule}
         chosen = chosen._replace(alert_words=causes.alert_words(table, rule_topics))
+    if not calling_node(http):  # which keeps the response for the time when this node is unreachable
+        chosen = chosen._replace(readings_max=int(number(http, "readings", READINGS_MAX, READINGS_MAX)))
     listed, total, states, labels = select(table, chosen, page)
     listed = list(map(causes.explain, listed))
     return Devices(listed, total, table.evicted, context.clock.now().wall, states, labels)
