@@ -16,6 +16,7 @@ from headworks.system.api.data.channel import UnitConnection
 from headworks.system.api.supervision.live import LiveConnection
 from headworks.system.api.websocket import QUEUE_MAX, WebSocketConnection
 from headworks.system.transport.server import Server
+from headworks.system.unit_data.stage_writes import StageWrites
 from headworks.system.unit_data.unit_data import CallingRun
 
 HELLO = (
@@ -92,7 +93,7 @@ class Client:
 def test_a_slow_client_loses_the_oldest_messages_and_receives_their_count(kind: Any, told: Any) -> None:
     async def scenario() -> None:
         history, controller = SimpleNamespace(on_entries=[]), SimpleNamespace(on_commit=[])
-        channel = SimpleNamespace(tables=SimpleNamespace(on_change=[]))
+        channel = SimpleNamespace(tables=SimpleNamespace(on_change=[]), writes=StageWrites())
         client = Client(QUEUE_MAX + 1)
         connection = kind(SimpleNamespace(history=history, controller=controller, unit_data=channel), client)
         for number in range(QUEUE_MAX + 3):
