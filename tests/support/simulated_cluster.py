@@ -66,6 +66,14 @@ class SimulatedCluster:
             if places is None or topic_partition in places
         }
 
+    def committed_of_groups(self, names):
+        """Group by group, because Kafka does not read them at one moment either."""
+        return {name: self.committed(name) for name in names}
+
+    def groups_of_topics(self, topics):
+        self.before_request()
+        return sorted(group for group, offsets in self.groups.items() if any(topic in topics for topic, _ in offsets))
+
     def commit_offsets(self, group, places, metadata=""):
         self.before_request()
         self.groups[group] |= {

@@ -50,7 +50,9 @@ def test_a_commit_changes_only_the_listed_partitions(cluster):
     assert cluster.committed("one") == {FIRST: (0, "new"), SECOND: (2, "old")}
     assert cluster.committed("one", [SECOND, TARGET]) == {SECOND: (2, "old")}
     assert cluster.committed("unknown") == {}
+    assert cluster.committed_of_groups(["one", "unknown"]) == {"one": cluster.committed("one"), "unknown": {}}
     assert list(cluster.list_groups()) == ["one"]
+    assert [cluster.groups_of_topics([topic]) for topic in PARTITIONS] == [["one"], []]
 
 
 def test_a_transaction_writes_records_and_offsets(cluster):

@@ -118,6 +118,8 @@ class Handover:
         precedence.
         """
         chain = self._read_state()
+        if chain.is_new_branch(self._group):
+            return {}, self._chain.start
         while not chain.joined(self._group) and self._advance(chain):
             chain = self._read_state()
         start = "oldest" if chain_steps.continues(chain, self._group) else self._chain.start

@@ -7,7 +7,8 @@ Called by `chain.py` and `chain_steps.py`. Waiting for another stage is signalle
 """
 
 import hashlib
-from collections.abc import Callable, Iterable, Mapping
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import cached_property
 from typing import NamedTuple
 
@@ -15,7 +16,7 @@ from headworks.errors import Unavailable
 from headworks.model.stage.specs import target_of_group
 from headworks.stage.kafka import notes
 from headworks.stage.kafka.notes import CLOSED, CONNECTED, LEAVING, LEFT, PAUSED, Notes, of_kind
-from headworks.streams.client.interface import END, KafkaClient
+from headworks.streams.client.interface import END, KafkaClient, OffsetAndMetadata, TopicPartition
 
 Wiring = Mapping[str, str]  # a stage's group → its desired source topic
 
@@ -37,12 +38,14 @@ class ChainState:
     def notes(self, group: str) -> dict[str, Notes]:
         """A stage's notes by source topic. Offsets in its target are skipped: they track another cluster or a table."""
         if group not in self._notes:
-            by_topic = dict[str, Notes]()
-            for (topic, number), committed in self.client.committed(group).items():
-                if not _is_target(topic, target_of_group(group)):
-                    by_topic.setdefault(topic, {})[number] = notes.parse(committed)
-            self._notes[group] = by_topic
+            self._notes[group] = _notes_by_topic(group, self.client.committed(group))
         return self._notes[group]
+
+    def _read_together(self, groups: Iterable[str]) -> None:
+        unread = [group for group in dict.fromkeys(groups) if group not in self._notes]
+        if len(unread) > 1:
+            for group, committed in self.client.committed_of_groups(unread).items():
+                self._notes[group] = _notes_by_topic(group, committed)
 
     def at(self, reader: Reader, *kinds: str) -> Notes:
         """The notes of these kinds."""
@@ -55,14 +58,31 @@ class ChainState:
 
     # --- connections
 
-    def readers(self, groups: Iterable[str], *kinds: str) -> list[Reader]:
+    def readers(self, groups: Collection[str], *kinds: str) -> list[Reader]:
         """The connections of these groups, plus the topics where they have notes of the additional `kinds`."""
+        self._read_together(groups)
         candidates = (Reader(group, topic) for group in groups for topic in sorted(self.notes(group)))
         return [reader for reader in candidates if self.at(reader, *CONNECTED, *kinds)]
 
     def joined(self, group: str) -> Notes:
         """A stage's offsets in its desired source, including those set by an operator."""
         return self.at(Reader(group, self.wiring[group]), *CONNECTED, "")
+
+    @cached_property
+    def joiners(self) -> list[str]:
+        """The stages that have no offsets in their desired source."""
+        self._read_together(self.wiring)
+        return [group for group in self.wiring if not self.joined(group)]
+
+    def is_new_branch(self, group: str) -> bool:
+        """Whether a stage has never read, and no other stage writes its target, reads it or has read it.
+
+        No step concerns such a stage, so it need not know the state of the others.
+        """
+        target = target_of_group(group)
+        if len(self.wiring) == 1 or target in self._groups_by_source or self._groups_by_target[target] != [group]:
+            return False
+        return not self.notes(group) and self.client.groups_of_topics([target]) == []
 
     @cached_property
     def moving(self) -> list[Reader]:
@@ -83,17 +103,19 @@ class ChainState:
 
     def before(self, group: str) -> list[str]:
         """The upstream stages in the desired wiring."""
-        return self._reach(group, lambda stage, other: target_of_group(other) == self.wiring[stage])
+        return _reach(group, lambda stage: self._groups_by_target.get(self.wiring[stage], ()))
 
     def after(self, group: str) -> list[str]:
         """The downstream stages in the desired wiring."""
-        return self._reach(group, lambda stage, other: self.wiring[other] == target_of_group(stage))
+        return _reach(group, lambda stage: self._groups_by_source.get(target_of_group(stage), ()))
 
-    def _reach(self, group: str, is_next: Callable[[str, str], bool]) -> list[str]:
-        reached = [group]
-        for stage in reached:  # grows during iteration
-            reached += [other for other in self.wiring if is_next(stage, other) and other not in reached]
-        return reached[1:]
+    @cached_property
+    def _groups_by_source(self) -> dict[str, list[str]]:
+        return _grouped(self.wiring, self.wiring.__getitem__)
+
+    @cached_property
+    def _groups_by_target(self) -> dict[str, list[str]]:
+        return _grouped(self.wiring, target_of_group)
 
     def skipped_writers(self, reader: Reader) -> list[Reader]:
         """The stages that fed a moving stage from its new path, but are not on that path.
@@ -220,6 +242,31 @@ def highest(offsets: Iterable[Mapping[int, int]]) -> dict[int, int]:
     for mapping in offsets:
         result |= {number: max(offset, result.get(number, 0)) for number, offset in mapping.items()}
     return result
+
+
+def _grouped(groups: Iterable[str], topic_of: Callable[[str], str]) -> dict[str, list[str]]:
+    by_topic = defaultdict[str, list[str]](list)
+    for group in groups:
+        by_topic[topic_of(group)].append(group)
+    return dict(by_topic)
+
+
+def _reach(group: str, neighbours: Callable[[str], Iterable[str]]) -> list[str]:
+    reached = [group]
+    seen = {group}
+    for stage in reached:  # grows during iteration
+        unseen = [other for other in neighbours(stage) if other not in seen]
+        reached += unseen
+        seen.update(unseen)
+    return reached[1:]
+
+
+def _notes_by_topic(group: str, committed: Mapping[TopicPartition, OffsetAndMetadata]) -> dict[str, Notes]:
+    by_topic = dict[str, Notes]()
+    for (topic, number), position in committed.items():
+        if not _is_target(topic, target_of_group(group)):
+            by_topic.setdefault(topic, {})[number] = notes.parse(position)
+    return by_topic
 
 
 def _is_target(topic: str, label: str) -> bool:

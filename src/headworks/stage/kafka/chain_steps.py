@@ -25,7 +25,7 @@ def next_step(chain: ChainState) -> Step:
 def replaced(chain: ChainState) -> set[Reader]:
     """The stages that others are about to replace, and that will not pause by themselves."""
     skipped = chain.skipped - {*chain.moving}
-    return skipped.union(*(_predecessors(chain, group, *CONNECTED) for group in _joiners(chain)))
+    return skipped.union(*(_predecessors(chain, group, *CONNECTED) for group in chain.joiners))
 
 
 def renoted(chain: ChainState, readers: Iterable[Reader], kind: str, before: str = PAUSED) -> Step:
@@ -60,7 +60,7 @@ def _add_partitions(chain: ChainState) -> Step:
 
 def _rename(chain: ChainState) -> Step:
     """Let a new stage continue a removed one with the same source and target, even while others are moving."""
-    for group in _joiners(chain):
+    for group in chain.joiners:
         former = _predecessors(chain, group, *CONNECTED)
         if {target_of_group(reader.group) for reader in former} == {target_of_group(group)} and not chain.readers(
             [group]
@@ -104,9 +104,9 @@ def _switch(chain: ChainState) -> Step:
     """Detach all moving stages from their sources, and assign offsets to the stages that continue the chain."""
     _check_finished(chain, chain.moving)
     step, fresh = renoted(chain, chain.moving, LEFT), set[str]()
-    if not (step or replaced(chain) or any(_retire_closed(chain, group) for group in _joiners(chain))):
+    if not (step or replaced(chain) or any(_retire_closed(chain, group) for group in chain.joiners)):
         return {}
-    for group in sorted(_joiners(chain), key=lambda joiner: len(chain.before(joiner))):
+    for group in sorted(chain.joiners, key=lambda joiner: len(chain.before(joiner))):
         is_between = chain.wiring[group] in fresh and chain.readers([group, *chain.after(group)])
         step |= _retire_closed(chain, group)
         if is_between or continues(chain, group) or _stops(chain, group) or _predecessors(chain, group, PAUSED):
@@ -124,10 +124,6 @@ def _check_finished(chain: ChainState, readers: Iterable[Reader]) -> None:
 
 
 # --- initial offsets
-
-
-def _joiners(chain: ChainState) -> list[str]:
-    return [group for group in chain.wiring if not chain.joined(group)]
 
 
 def _join(chain: ChainState, group: str) -> Step:

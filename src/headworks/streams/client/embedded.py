@@ -88,7 +88,14 @@ class EmbeddedClient(Cluster):
         return groups.count_members(self, names)
 
     def offsets_of_groups(self, names: Sequence[str]) -> dict[str, dict[TopicPartition, int]]:
-        return groups.offsets_of_groups(self, names)
+        return {
+            name: {partition: position.offset for partition, position in committed.items()}
+            for name, (committed, _) in groups.committed_and_lost_of_groups(self, names).items()
+        }
+
+    def committed_of_groups(self, names: Sequence[str]) -> dict[str, dict[TopicPartition, OffsetAndMetadata]]:
+        results = groups.committed_and_lost_of_groups(self, names)
+        return {name: undamaged_offsets(name, *result) for name, result in results.items()}
 
     def offsets_and_lost(
         self, group: str, places: Sequence[TopicPartition] | None = None

@@ -16,6 +16,7 @@ from headworks.streams.protocol.api import TopicPartitions
 from headworks.streams.protocol.groups import DescribeGroups, ListGroups, OffsetCommit, OffsetDelete, OffsetFetch
 
 MemberIdentity = tuple[int, str, str | None]  # generation, member id, instance id
+CommittedAndLost = tuple[dict[TopicPartition, OffsetAndMetadata], set[TopicPartition]]
 NO_MEMBER: MemberIdentity = (-1, "", None)
 GROUPS_PER_REQUEST = 1000  # in one request
 
@@ -74,7 +75,7 @@ def offsets_and_lost(
 
 def committed_and_lost(
     cluster: Cluster, group: str, places: Sequence[TopicPartition] | None = None
-) -> tuple[dict[TopicPartition, OffsetAndMetadata], set[TopicPartition]]:
+) -> CommittedAndLost:
     """Like `offsets_and_lost`, with the metadata of each offset."""
     topics: dict[str, list[int]] = {}
     for name, number in places or ():
@@ -83,35 +84,43 @@ def committed_and_lost(
     request = OffsetFetch.Request(group=group, topics=None if places is None else requested, stable=places is not None)
     action = f"fetch the offsets of {group}"
 
-    def attempt() -> tuple[dict[TopicPartition, OffsetAndMetadata], set[TopicPartition]]:
+    def attempt() -> CommittedAndLost:
         response = cluster.ask(OffsetFetch, request)
         check(response.error, action)
-        results = {(topic.name, part.number): part for topic in response.topics for part in topic.partitions}
-        if any(part.error == error_codes.UNSTABLE_OFFSETS for part in results.values()):
-            raise Unavailable(f"cannot {action}: a transaction is open")
-        damaged = {partition for partition, part in results.items() if part.error == error_codes.CORRUPT_MESSAGE}
-        committed = {partition: part for partition, part in results.items() if part.offset >= 0}
-        metadata = {
-            partition: (part.metadata or "").rstrip("\0") for partition, part in committed.items()
-        }  # see `nul_terminated`
-        return {
-            partition: OffsetAndMetadata(part.offset, metadata[partition]) for partition, part in committed.items()
-        }, damaged
+        return _committed_and_lost(response.topics, action)
 
     return cluster.persist(attempt)
 
 
-def offsets_of_groups(cluster: Cluster, groups: Sequence[str]) -> dict[str, dict[TopicPartition, int]]:
-    """The committed offsets of several groups, fetched in batches."""
-    offsets = {}
+def _committed_and_lost(topics: Sequence[OffsetFetch.Response.Group.Topic], action: str) -> CommittedAndLost:
+    results = {(topic.name, part.number): part for topic in topics for part in topic.partitions}
+    if any(part.error == error_codes.UNSTABLE_OFFSETS for part in results.values()):
+        raise Unavailable(f"cannot {action}: a transaction is open")
+    damaged = {partition for partition, part in results.items() if part.error == error_codes.CORRUPT_MESSAGE}
+    committed = {
+        partition: OffsetAndMetadata(part.offset, (part.metadata or "").rstrip("\0"))  # see `nul_terminated`
+        for partition, part in results.items()
+        if part.offset >= 0
+    }
+    return committed, damaged
+
+
+def committed_and_lost_of_groups(cluster: Cluster, groups: Sequence[str]) -> dict[str, CommittedAndLost]:
+    """`committed_and_lost` for several groups, fetched in batches."""
+
+    def attempt(names: Sequence[str]) -> dict[str, CommittedAndLost]:
+        requested = [OffsetFetch.Request.Group(group=name, topics=None) for name in names]
+        results = {}
+        for group in cluster.ask(OffsetFetch, OffsetFetch.Request(groups=requested)).groups:
+            action = f"fetch the offsets of {group.group}"
+            check(group.error, action)
+            results[group.group] = _committed_and_lost(group.topics, action)
+        return results
+
+    results = {}
     for batch in batched(groups, GROUPS_PER_REQUEST):
-        requested = [OffsetFetch.Request.Group(group=group_id, topics=None) for group_id in batch]
-        response = cluster.persist(partial(cluster.ask, OffsetFetch, OffsetFetch.Request(groups=requested)))
-        for group in response.groups:
-            check(group.error, f"fetch the offsets of {group.group}")
-            parts = ((topic.name, part) for topic in group.topics for part in topic.partitions)
-            offsets[group.group] = {(name, part.number): part.offset for name, part in parts if part.offset >= 0}
-    return offsets
+        results |= cluster.persist(partial(attempt, batch))
+    return results
 
 
 def commit_offsets(

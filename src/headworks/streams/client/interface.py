@@ -288,6 +288,9 @@ class KafkaClient(Protocol):
     def offsets_of_groups(self, names: Sequence[str]) -> dict[str, dict[TopicPartition, int]]:
         """The committed offsets of each group, fetched in batches."""
 
+    def committed_of_groups(self, names: Sequence[str]) -> dict[str, dict[TopicPartition, OffsetAndMetadata]]:
+        """`committed` for each group, fetched in batches."""
+
     def offsets_and_lost(
         self, group: str, places: Sequence[TopicPartition] | None = None
     ) -> tuple[dict[TopicPartition, int], set[TopicPartition]]:

@@ -430,9 +430,15 @@ class ClusterClient:
                 self._result(future, f"fetch the offsets of {name}")
 
     def offsets_of_groups(self, names: Sequence[str]) -> dict[str, dict[TopicPartition, int]]:
+        return {
+            name: {partition: position.offset for partition, position in committed.items()}
+            for name, committed in self.committed_of_groups(names).items()
+        }
+
+    def committed_of_groups(self, names: Sequence[str]) -> dict[str, dict[TopicPartition, OffsetAndMetadata]]:
         """Pipeline one request per group, because librdkafka cannot batch them."""
 
-        def attempt() -> dict[str, dict[TopicPartition, int]]:
+        def attempt() -> dict[str, dict[TopicPartition, OffsetAndMetadata]]:
             self._reach_coordinators(names)
             futures = {
                 name: self._admin.list_consumer_group_offsets(
@@ -440,15 +446,7 @@ class ClusterClient:
                 )[name]
                 for name in names
             }
-            responses = {name: self._result(entry, f"fetch the offsets of {name}") for name, entry in futures.items()}
-            return {
-                name: {
-                    (entry.topic, entry.partition): entry.offset
-                    for entry in response.topic_partitions
-                    if entry.offset >= 0
-                }
-                for name, response in responses.items()
-            }
+            return {name: self._committed_in(future, name) for name, future in futures.items()}
 
         return self._query_coordinators(attempt)
 
@@ -470,22 +468,21 @@ class ClusterClient:
             futures = self._admin.list_consumer_group_offsets(
                 requests, require_stable=places is not None, request_timeout=TIMEOUT_S_MAX
             )
-            future = futures[group]
-            entries = self._result(future, f"fetch the offsets of {group}").topic_partitions
-            for problem in (
-                translate_error(entry.error, f"fetch the offsets of {group}")
-                for entry in entries
-                if entry.error is not None
-            ):
-                if isinstance(problem, Unavailable):  # an open transaction must not be mistaken for a missing offset
-                    raise problem
-            with_offset = (entry for entry in entries if entry.offset >= 0)
-            return {
-                (entry.topic, entry.partition): OffsetAndMetadata(entry.offset, _metadata(entry))
-                for entry in with_offset
-            }
+            return self._committed_in(futures[group], group)
 
         return self._query_coordinators(attempt)
+
+    def _committed_in(self, future: Future[Any], group: str) -> dict[TopicPartition, OffsetAndMetadata]:
+        action = f"fetch the offsets of {group}"
+        entries = self._result(future, action).topic_partitions
+        for problem in (translate_error(entry.error, action) for entry in entries if entry.error is not None):
+            if isinstance(problem, Unavailable):  # an open transaction must not be mistaken for a missing offset
+                raise problem
+        return {
+            (entry.topic, entry.partition): OffsetAndMetadata(entry.offset, _metadata(entry))
+            for entry in entries
+            if entry.offset >= 0
+        }
 
     def commit_offsets(self, group: str, places: Mapping[TopicPartition, int], metadata: str = "") -> None:
 
