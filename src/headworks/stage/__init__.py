@@ -6,7 +6,7 @@
     assemble.py     creates sources and targets from their declarations in `headworks/connectors/`
     delivery.py     the read-transform-write loop
     running.py      runs the deliveries and reports their status; `incidents.py` reports data loss
-    worker.py       runs many stages in one process; `placeholder.py` is the process of each of them
+    worker.py       runs many stages in one process; each joins through `placeholder.py` or `worker_door.py`
     tick/           one fetch and one commit for all healthy stages of a worker
     transforms/     decoding, and SQL and program transforms; `plugin.py` calls plugins
     windowing/      event-time windows

@@ -2,7 +2,7 @@
 
 To the boot process this is an ordinary run, so PIDs, signals, logs, exit statuses and leases need no special case.
 
-    placeholder → worker   a length with descriptors (lifeline, stderr, listeners), then the variables of the run
+    placeholder → worker   a length with descriptors (lifeline, stderr, listeners, door), then the variables of the run
     worker → placeholder   its PID, or 0 if it is full
     shell → worker         "start", once it handles signals; "stop" for each SIGTERM or SIGINT
     worker → shell         the exit status; or "restart" and the reason before the worker exits on purpose
@@ -10,25 +10,38 @@ To the boot process this is an ordinary run, so PIDs, signals, logs, exit status
 If the connection ends without a status, the shell executes the stage's command again, which finds or starts another
 worker. Both ends always run the same code, so the protocol has no versions.
 
+Only the first stage of a worker, one with listeners, and one whose worker has exited come this way. The others join
+through the door that the first has brought (`host/placeholder_shell.py`).
+
 Read next: `worker.py`.
 """
 
 # ruff: noqa: TID251 (needs Linux)
-import hashlib
 import os
 import socket
 import struct
 import sys
 import time
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 lazy import subprocess
 
 import headworks
 from headworks.host import installed_code
+from headworks.host.placeholder_shell import (
+    CRASHES_VARIABLE,
+    DOOR_LOCK_FD,
+    DOOR_VARIABLE,
+    EXIT_VARIABLE,
+    RUN_VARIABLES,
+    shared_environment,
+    wait_script,
+    worker_name,
+)
 from headworks.host.stage_workers import RESTARTS_VARIABLE, WORKER_ARGUMENT, inherited_listeners
 from headworks.native import connections
 from headworks.native.locks import lock_file, open_lock
+lazy from headworks.stage.worker_door import ShellConnection
 
 NUMBER = struct.Struct("!I")
 START, RESTART = b"start\n", b"restart %b\n"
@@ -37,36 +50,44 @@ ATTEMPTS_MAX = 5  # failed handovers
 WORKERS_MAX = 100  # for one environment
 RESPONSE_S = 60.0
 CRASHES_MAX, CRASHES_S = 4, 600.0  # after so many crashes of the worker in this time, the stages are separated
-CRASHES_VARIABLE = "HEADWORKS_WORKER_CRASHES"  # their monotonic times
-EXIT_VARIABLE = "HEADWORKS_WORKER_EXIT"  # set by the shell: `restart REASON` or `crash`
-RUN_VARIABLES = (
-    "HEADWORKS_UNIT", "HEADWORKS_INSTANCE", "HEADWORKS_RUN", "HEADWORKS_TOKEN", "HEADWORKS_STAGE", RESTARTS_VARIABLE,
-    "NOTIFY_SOCKET",
-)  # fmt: skip
-UNUSED_VARIABLES = (
-    CRASHES_VARIABLE, "WATCHDOG_USEC", "LISTEN_FDS", "LISTEN_FDNAMES", "LISTEN_PID", "PORT", "FENCE_TOKEN",
-    "PWD", "OLDPWD", "SHLVL", "_",
-)  # fmt: skip
-SCRIPT = (
-    "trap '' PIPE; trap 'hw_stop=1 hw_signal=1; echo stop >&0 2>&-' TERM INT; hw_stop= hw_exit=crash; "
-    "echo start >&0 2>&-; "
-    'while hw_signal=; read -r hw_line || [ "$hw_signal" ]; do '
-    'case $hw_line in [0-9]*) exit "$hw_line";; restart*) hw_exit=$hw_line;; esac; done; '
-    f'[ "$hw_stop" ] && exit 1; export {EXIT_VARIABLE}="$hw_exit"; exec "$@"'
-)
 
 
 def become_placeholder(directory: str) -> str:
     """Hand the stage to a worker. Returns only if that is impossible, with the reason."""
     if _record_worker_exit() >= CRASHES_MAX:
         return f"the shared worker has crashed {CRASHES_MAX} times within {CRASHES_S / 60:.0f} minutes"
-    environment = {name: value for name, value in os.environ.items() if name not in RUN_VARIABLES + UNUSED_VARIABLES}
-    name = _worker_name(environment)
+    with _new_door() as (door, door_fds):
+        return _join_worker(directory, door, door_fds)
+
+
+@contextmanager
+def _new_door() -> Iterator[tuple[str, Sequence[int]]]:
+    """Replace the FIFOs of the door whose lock the shell has passed on, if any. `exec` releases the lock too."""
+    with ExitStack() as held:
+        descriptors = list[int]()
+        if door := os.environ.pop(DOOR_VARIABLE, ""):
+            os.set_inheritable(DOOR_LOCK_FD, False)
+            held.callback(os.close, DOOR_LOCK_FD)
+            try:
+                for name in os.listdir(door):
+                    os.unlink(f"{door}/{name}")
+                for name in ("out", "in"):  # a shell knocks only if `in` exists
+                    os.mkfifo(f"{door}/{name}", 0o600)
+                    descriptors.append(os.open(f"{door}/{name}", os.O_RDWR | os.O_NONBLOCK))
+                    held.callback(os.close, descriptors[-1])
+            except OSError:  # the next stage starts an interpreter too
+                door = ""
+        yield door, descriptors if door else ()
+
+
+def _join_worker(directory: str, door: str, door_fds: Sequence[int]) -> str:
+    environment = shared_environment(os.environ)
+    name = worker_name((sys.executable, headworks.__path__[0], installed_code.file_versions()), ".", environment)
     number, failures, reason = 0, 0, "all workers are full"
     while number < WORKERS_MAX and failures < ATTEMPTS_MAX:
         try:
             with _connect(f"{directory}/{name}-{number}", environment) as connection:
-                _hand_over(connection)
+                _hand_over(connection, door, door_fds)
             number += 1
         except OSError as error:  # also when the worker exits just now, because its last stage has stopped
             failures, reason = failures + 1, f"cannot start a shared worker: {error.strerror or error}"
@@ -86,16 +107,6 @@ def _record_worker_exit() -> int:
     event = "was killed or has crashed" if cause == "crash" else f"was restarted because {cause.partition(' ')[2]}"
     print(f"the shared worker {event}; resuming from the last commit", file=sys.stderr, flush=True)
     return len(crashes)
-
-
-def _worker_name(environment: Mapping[str, str]) -> str:
-    """Equal for stages whose process-wide state is equal: code, working directory and environment, including the app.
-
-    So libraries may read the environment, and a stage that starts after an update never runs the previous code.
-    """
-    directory, code = os.stat("."), (sys.executable, headworks.__path__[0])
-    state = (code, installed_code.file_versions(), directory.st_dev, directory.st_ino)
-    return hashlib.blake2b(ascii((state, sorted(environment.items()))).encode(), digest_size=8).hexdigest()
 
 
 def _connect(path: str, environment: Mapping[str, str]) -> socket.socket:
@@ -143,12 +154,13 @@ def _start_worker(listener: socket.socket, environment: Mapping[str, str]) -> No
         os._exit(0)
 
 
-def _hand_over(connection: socket.socket) -> None:
+def _hand_over(connection: socket.socket, door: str, door_fds: Sequence[int]) -> None:
     """Become the shell. Returns if the worker is full."""
-    request = b"\0".join(os.fsencode(f"{name}={os.environ.get(name, '')}") for name in RUN_VARIABLES)
+    variables = {name: os.environ.get(name, "") for name in RUN_VARIABLES} | {DOOR_VARIABLE: door}
+    request = b"\0".join(os.fsencode(f"{name}={value}") for name, value in variables.items())
     read_end, write_end = os.pipe()
     try:
-        socket.send_fds(connection, [NUMBER.pack(len(request))], [read_end, 2, *inherited_listeners()])
+        socket.send_fds(connection, [NUMBER.pack(len(request))], [read_end, 2, *inherited_listeners(), *door_fds])
         connection.sendall(request)
         (worker,) = NUMBER.unpack(receive_exactly(connection, NUMBER.size))
         if worker:
@@ -156,13 +168,13 @@ def _hand_over(connection: socket.socket) -> None:
             os.dup2(connection.fileno(), 0)
             os.dup2(write_end, LIFELINE_FD)
             command = [sys.executable, "-m", "headworks.stage"]
-            os.execv("/bin/sh", ["sh", "-c", SCRIPT, f"{WORKER_ARGUMENT}{worker}", *command])
+            os.execv("/bin/sh", ["sh", "-c", wait_script(), f"{WORKER_ARGUMENT}{worker}", *command])
     finally:
         os.close(read_end)
         os.close(write_end)
 
 
-def receive_exactly(connection: socket.socket, size_bytes: int) -> bytes:
+def receive_exactly(connection: socket.socket | ShellConnection, size_bytes: int) -> bytes:
     """Raises OSError if the connection ends earlier."""
     data = b""
     while len(data) < size_bytes:

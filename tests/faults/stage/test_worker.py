@@ -76,6 +76,25 @@ def test_stages_stop_and_restart_separately_and_leave_nothing_open(pair: Site) -
     wait_for(lambda: not alive(process.pid), "the exit of the empty worker")
 
 
+def test_only_the_first_stage_of_a_worker_starts_an_interpreter() -> None:
+    with site() as here:
+        starts = here.folder / "starts"
+        note_start = f"import sys\nwith open({str(starts)!r}, 'a') as file:\n    print(sys.orig_argv[-1], file=file)\n"
+        (here.folder / "sitecustomize.py").write_text(note_start)
+        names = [f"s{number}" for number in range(6)]
+        stage = "  {0}: {{from: raw, to: {0}, env: {{PYTHONPATH: {1}}}}}\n"
+        here.up("topics: {raw: {}}\nstages:\n" + "".join(stage.format(name, here.folder) for name in names))
+        (first,) = {worker(here, name) for name in names}
+        assert starts.read_text().split() == ["headworks.stage", "headworks.stage.worker"]
+        pids = [unit["pid"] for unit in here.units().values()]
+        os.kill(first, signal.SIGKILL)
+        assert_copied_once(here, *names)
+        assert [unit["pid"] for unit in here.units().values()] == pids
+        here.hw("restart", *names[:2]).good()  # the door of the killed worker is still there
+        assert len({worker(here, name) for name in names}) == 1
+        assert_copied_once(here, *names)
+
+
 def test_logs_and_memory_belong_to_each_stage(pair: Site) -> None:
     produce(bootstrap_of(str(pair.home), "embedded"), "raw", [{"n": "{"}])
     wait_for(lambda: "dead-lettered record 0" in logs(pair, "right"))

@@ -5,11 +5,20 @@ misses readings. Live sources therefore never share a worker with a stage whose 
 """
 
 import hashlib
+import os
 import re
+import shutil
+import threading
+import time
+from contextlib import suppress
 from functools import lru_cache
+from math import inf
+from pathlib import Path
 
 from headworks.connector_api.registry import SOURCES, driver_plugin_of, parse_with_placeholders
 from headworks.home import Layout
+from headworks.host import installed_code
+from headworks.host.placeholder_shell import DOORS, joining_command, worker_name
 from headworks.host.stage_workers import DIRECTORY_VARIABLE, POOL_VARIABLE, RULES_POOL, WATCHDOG_S, WATCHDOG_VARIABLE
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stage.specs import StageSpec
@@ -18,12 +27,20 @@ from headworks.system.runs.hooks.interface import PendingRun, RunHook
 
 LIVE_POOL, QUERY_POOL = "live", "query"
 QUERY_POOLS_MAX = 8  # each costs an interpreter; the last one takes all remaining stages
+CODE_CHECK_S = 1.0  # the stages that start within this time share one check of the installed code
+UNUSED_DOOR_S = 86400.0  # after which a door is removed; the next stage would create it again
+_SHELL_VARIABLE = re.compile(r"(?!(IFS|OPTIND|PS[124]|LINENO|PPID)$)[A-Za-z_]\w*", re.ASCII)  # passed on unchanged
 _UNBOUNDED_SQL = re.compile(r"\b(union|regexp)|\$\{", re.IGNORECASE)  # recursion, backtracking, or a query in a file
 _REPEATED_GROUP = re.compile(r"\)[+*{]")
 
 
 class StageWorkerHook(RunHook):
     """Gives a stage a watchdog, and lets it join a worker. The digest omits both, so an update restarts no stage."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._code = 0
+        self._code_checked_at = -inf
 
     def prepare(self, run: PendingRun) -> None:
         if run.unit.stage is None:
@@ -34,6 +51,41 @@ class StageWorkerHook(RunHook):
         if shares_worker(run.unit):
             run.request.env[DIRECTORY_VARIABLE] = f"{run.installation.home}/{Layout.STAGE_WORKERS}"
             run.request.env[POOL_VARIABLE] = worker_pool(run.unit.stage, run.platform)
+            if _can_join_from_shell(run):
+                with suppress(OSError):  # the interpreter needs no door
+                    run.request.argv = joining_command(self._door(run), run.launch.argv)
+
+    def _door(self, run: PendingRun) -> str:
+        """Create the door of the workers that this run may join."""
+        code = run.launch.argv[0], self._code_version()
+        doors = Path(run.request.env[DIRECTORY_VARIABLE], DOORS)
+        door = doors / worker_name(code, run.request.cwd, run.request.env)
+        if not door.is_dir():
+            doors.parent.mkdir(0o700, parents=True, exist_ok=True)
+            door.mkdir(0o700, parents=True, exist_ok=True)
+            _remove_unused(doors)
+        os.utime(door)
+        return str(door)
+
+    def _code_version(self) -> int:
+        with self._lock:
+            if time.monotonic() - self._code_checked_at > CODE_CHECK_S:
+                self._code = hash(tuple(installed_code.file_versions()))  # of integers, so equal in every process
+                self._code_checked_at = time.monotonic()
+            return self._code
+
+
+def _can_join_from_shell(run: PendingRun) -> bool:
+    """A shell cannot pass sockets to a worker, and it drops or changes some variables."""
+    has_descriptors = run.launch.listen or run.request.ready_fd
+    is_plain_command = run.request.argv == list(run.launch.argv)
+    return is_plain_command and not has_descriptors and all(map(_SHELL_VARIABLE.fullmatch, run.request.env))
+
+
+def _remove_unused(doors: Path) -> None:
+    for door in doors.iterdir():
+        if time.time() - door.stat().st_mtime > UNUSED_DOOR_S:
+            shutil.rmtree(door, ignore_errors=True)
 
 
 def shares_worker(unit: UnitSpec) -> bool:

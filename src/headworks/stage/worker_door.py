@@ -1,0 +1,111 @@
+"""The worker's end of a door, through which a shell hands over its stage without starting an interpreter.
+
+A shell cannot pass descriptors, so the worker takes its variables and its stderr from /proc.
+Read next: `host/placeholder_shell.py`, for the protocol.
+"""
+
+# ruff: noqa: TID251 (needs Linux)
+import os
+from collections import deque
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import NamedTuple, Self
+
+from headworks.host.placeholder_shell import RUN_VARIABLES
+
+KNOCKS_BYTES_MAX = 65536  # the capacity of a FIFO
+
+
+class ShellConnection:
+    """The FIFOs of one shell, with the methods of the socket that an interpreter would have. Raises OSError."""
+
+    def __init__(self, door: str, pid: int) -> None:
+        self.pid = pid
+        with ExitStack() as opened:
+
+            def open_file(path: str, flags: int) -> int:
+                descriptor = os.open(path, flags | os.O_NONBLOCK | os.O_NOCTTY)
+                opened.callback(os.close, descriptor)
+                os.set_blocking(descriptor, True)
+                return descriptor
+
+            def take_fifo(suffix: str, flags: int) -> int:
+                descriptor = open_file(f"{door}/{pid}.{suffix}", flags)
+                os.unlink(f"{door}/{pid}.{suffix}")
+                return descriptor
+
+            self._replies = take_fifo("replies", os.O_WRONLY)  # first, because it fails if the shell has exited
+            self._requests = take_fifo("requests", os.O_RDONLY)
+            lifeline = take_fifo("lifeline", os.O_RDONLY)
+            stderr = open_file(f"/proc/{pid}/fd/2", os.O_RDWR | os.O_APPEND)
+            self.variables = _run_variables(pid)
+            self.descriptors = [lifeline, stderr]  # the caller closes these
+            opened.pop_all()
+
+    def fileno(self) -> int:
+        return self._requests
+
+    def recv(self, size_bytes: int) -> bytes:
+        return os.read(self._requests, size_bytes)
+
+    def sendall(self, line: bytes) -> None:
+        os.write(self._replies, line)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        os.close(self._requests)
+        os.close(self._replies)
+
+
+def _run_variables(pid: int) -> dict[str, str]:
+    entries = os.fsdecode(Path(f"/proc/{pid}/environ").read_bytes()).split("\0")
+    environment = dict(entry.split("=", 1) for entry in entries if "=" in entry)
+    return {name: environment.get(name, "") for name in RUN_VARIABLES}
+
+
+class DoorFiles(NamedTuple):
+    """A door, with the non-blocking descriptors of its FIFOs `in` and `out`."""
+
+    path: str
+    knocks: int
+    answers: int
+
+
+class Door:
+    """The door that a worker serves, once a placeholder has brought one. Only `replace` is thread-safe."""
+
+    def __init__(self) -> None:
+        self._files: DoorFiles | None = None
+        self._replacements = deque[DoorFiles]()
+
+    @property
+    def descriptors(self) -> list[int]:
+        """They become readable when a shell knocks."""
+        return [self._files.knocks] if self._files else []
+
+    def replace(self, files: DoorFiles) -> None:
+        """Serve this door from the next `accept` on."""
+        self._replacements.append(files)
+
+    def accept(self, has_room: Callable[[], bool]) -> ShellConnection | None:
+        """Answer the shell that is waiting, if any. Returns its connection unless it was refused."""
+        while self._replacements:
+            if self._files is not None:
+                os.close(self._files.knocks)
+                os.close(self._files.answers)
+            self._files = self._replacements.popleft()
+        if self._files is None:
+            return None
+        try:
+            pid = int(os.read(self._files.knocks, KNOCKS_BYTES_MAX).split()[-1])  # earlier ones were killed
+        except BlockingIOError:
+            return None
+        connection = None
+        with suppress(OSError):  # the shell then starts an interpreter
+            if has_room():
+                connection = ShellConnection(self._files.path, pid)
+        os.write(self._files.answers, b"%d %d\n" % (pid, os.getpid() if connection else 0))
+        return connection
