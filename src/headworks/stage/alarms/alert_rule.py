@@ -74,7 +74,6 @@ from headworks.stage.alarms.verdicts import (
     IGNORED,
     UNEVALUATED,
     VERDICTS,
-    VIOLATING,
     BatchVerdicts,
     Evaluator,
     Verdict,
@@ -398,17 +397,17 @@ class AlertRule:
         return transitions
 
     def _notable_records(self, verdicts: BatchVerdicts, batch: Frame) -> list[int]:
-        """The indexes of the selected records, except those of keys that are and stay healthy."""
+        """The indexes of the selected records, except those of keys that are healthy so far."""
         if not self._spec.when or (self._spec.by and UNEVALUATED in verdicts.codes):
             return verdicts.indexes(UNEVALUATED, *VERDICTS)
         subjects = verdicts.subjects
-        notable = {subjects.keys[number] for number in verdicts.indexes(UNEVALUATED, *VIOLATING)} | subjects.disordered
-        notable |= (self.store.entries.keys() - self._recovered) | self.held.irregular(verdicts, batch)
+        notable = subjects.disordered | (self.store.entries.keys() - self._recovered)
+        notable |= self.held.irregular(verdicts, batch)
         notable.update([_KEY + key for key in chain(self._late_keys, self._clocks_set_back)])
         notable.update(subjects.keys[number] for number in batch.retained)
         if timed := timed_records(batch, subjects, verdicts.mask(*DECISIVE)):
             notable.update(self._times.late_keys(timed))
-        return [number for number in subjects.indexes_of(notable) if verdicts.codes[number] != IGNORED]
+        return verdicts.notable_indexes(notable)
 
     def _apply(self, partition: int, record: Record) -> list[Record] | Outcome:
         """The transitions that a record causes, or the reason why it does not count."""

@@ -34,13 +34,13 @@ class Subjects(NamedTuple):
         are_short = max(map(len, keys), default=0) <= SHORT_BYTES_MAX
         return cls(keys, keys if are_short else list(map(shortened, keys)), disordered, distinct)
 
-    def indexes_of(self, subjects: set[bytes]) -> list[int]:
-        """The records of these subjects, in order."""
+    def indexes_of(self, subjects: set[bytes], start: int = 0) -> list[int]:
+        """The records of these subjects from `start` on, in order."""
         if not (present := subjects & self.distinct):
             return []
         if len(present) <= SEARCHED_MAX and len(self.distinct) == len(self.keys):
-            return sorted(map(self.keys.index, present))
-        return list(compress(count(), map(present.__contains__, self.keys)))
+            return sorted(index for index in map(self.keys.index, present) if index >= start)
+        return list(compress(count(start), map(present.__contains__, self.keys[start:])))
 
 
 class TimedRecords(NamedTuple):

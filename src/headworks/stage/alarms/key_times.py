@@ -63,8 +63,8 @@ class KeyTimes:
         """`note` for each record."""
         oldest_ms = min(self._lower_bound_ms, timed.min_ms)
         if timed.max_ms - oldest_ms > GAP_MS_MIN:
-            oldest_ms = min(timed.min_ms, *map(self.by_key.get, timed.short_keys, timed.times_ms))
-            self._renew_lower_bound(len(timed.keys))
+            oldest_ms = min(timed.min_ms, *map(self.by_key.get, timed.newest_ms, timed.newest_ms.values()))
+            self._renew_lower_bound(len(timed.newest_ms))
         if timed.max_ms - oldest_ms > GAP_MS_MIN:
             for short_key, time_ms in zip(timed.short_keys, timed.times_ms, strict=True):
                 self.note(short_key, time_ms, now)

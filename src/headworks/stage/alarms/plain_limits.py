@@ -1,7 +1,7 @@
 """Recognizes the groups of records to which a rule with plain limits, such as `celsius > 90`, gives a single verdict.
 
 If no limit lies within the range of a field, each comparison has the same result for all records. The range is computed
-once for all rules. The verdict itself always comes from SQLite, for the first group of its kind.
+once for all rules. The verdict itself always comes from SQLite, for the first record of its kind.
 
 Pure. Read next: `verdicts.py`.
 """
@@ -21,6 +21,7 @@ from headworks.records.sql.statements import METADATA_COLUMNS, columns_of
 EXACT_MAX = 2**53  # larger integers may be rounded
 ROUNDING = 1e-12  # relative; SQLite and Python may parse a limit differently
 CONSTANT_CHARS_MAX = 100
+BLOCK_RECORDS = 500
 _COMPARISON = re.compile(
     r"\b(?P<name>[a-z_]\w*)\s*(?:[<>!=]=|<>|[<>=])\s*"
     r"(?:(?P<number>-?\d+(?:\.\d+)?)(?![\w.])|'(?:[^']|'')*'|(?:true|false)\b)",
@@ -69,6 +70,14 @@ class GroupExtents(dict[str, Extent]):
         members = set(indexes)
         starts = [index for index in indexes if index - 1 not in members]
         return list(zip(starts, (index + 1 for index in indexes if index + 1 not in members), strict=True))
+
+    @cached_property
+    def blocks(self) -> list[GroupExtents]:
+        """The consecutive parts of a large group, so that one outlier costs each rule only a query of its block."""
+        numbers = range(len(self.group.indexes))
+        if len(numbers) <= BLOCK_RECORDS:
+            return []
+        return [GroupExtents(self.group.members(numbers[at : at + BLOCK_RECORDS])) for at in numbers[::BLOCK_RECORDS]]
 
     def __missing__(self, field: str) -> Extent:
         extent = self[field] = Extent.of(self._fields[field])

@@ -64,6 +64,17 @@ class BatchVerdicts(NamedTuple):
             return []
         return list(compress(count(start), mask[start : mask.rfind(1) + 1]))
 
+    def notable_indexes(self, notable: set[bytes]) -> list[int]:
+        """The selected records of these subjects, and of those with a violating or unevaluated record.
+
+        The latter count only from the first such record of the batch. Before it they are healthy, however many.
+        """
+        indexes = self.subjects.indexes_of(notable)
+        if eventful := self.indexes(UNEVALUATED, *VIOLATING):
+            others = {self.subjects.keys[number] for number in eventful} - notable
+            indexes = sorted([*indexes, *self.subjects.indexes_of(others, eventful[0])])
+        return [number for number in indexes if self.codes[number] != IGNORED]
+
 
 @cache
 def _mask_table(codes: tuple[int, ...]) -> bytes:
@@ -182,14 +193,15 @@ class Evaluator(Sql):
     def _digits(self, group: RecordGroup, extents: GroupExtents) -> str:
         """`group` is the selected part of the group that `extents` describes."""
         kind = self.plain_limits.kind_of(extents) if self.plain_limits else None
-        if digit := self._known_digits.get(kind):
-            return digit * len(group.records)
-        _, digits = self._scan(group)
-        if kind is not None:
+        if kind is None:
+            if self.plain_limits and group is extents.group and extents.blocks:
+                return "".join(self._digits(block.group, block) for block in extents.blocks)
+            return self._scan(group)[1]
+        if kind not in self._known_digits:
             if len(self._known_digits) >= KNOWN_KINDS_MAX:
                 self._known_digits.clear()
-            self._known_digits[kind] = digits[0]
-        return digits
+            self._known_digits[kind] = self._scan(group.members([0]))[1]
+        return self._known_digits[kind] * len(group.records)
 
     def _subjects(self, group: RecordGroup, rows: Batch) -> list[bytes]:
         """`by` is evaluated once for each combination of its inputs."""

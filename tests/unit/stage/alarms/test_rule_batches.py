@@ -66,7 +66,8 @@ def results_of(rule, batches):
 
 
 @pytest.mark.parametrize("settings", RULES, ids=str)
-def test_batches_and_single_records_agree(settings):
+def test_batches_and_single_records_agree(settings, monkeypatch):
+    monkeypatch.setattr("headworks.stage.alarms.plain_limits.BLOCK_RECORDS", 25)
     random, spec = Random(0), RuleSpec("rule", **settings)
     batched, single = AlertRule(spec, "readings"), AlertRule(spec, "readings")
     sent = transitions = 0
@@ -131,6 +132,7 @@ def similar_records(random, first):
 def test_skipping_batches_changes_no_result(settings, monkeypatch):
     monkeypatch.setattr("headworks.stage.alarms.alert_rule.LISTED_S_MIN", 0.0)
     monkeypatch.setattr("headworks.stage.alarms.key_patterns.PART_FRACTION_MAX", 0.6)
+    monkeypatch.setattr("headworks.stage.alarms.plain_limits.BLOCK_RECORDS", 6)
     random, spec, patterns = Random(0), RuleSpec("rule", **settings), KeyPatterns()
     skipping, single = AlertRule(spec, "readings"), AlertRule(spec, "readings")
     skips = transitions = 0
@@ -184,6 +186,19 @@ def test_healthy_batches_need_one_query(monkeypatch):
         values = [b'{"c": %d, "quality": "good"}' % (second + n) for n in range(9)]
         assert rule.skip(Frame([Record(b"pump", value, (), second) for value in values]), KeyPatterns())
     assert len(scanned) == 1
+
+
+@pytest.mark.parametrize("when", ["c > 90", "c > 90 and d = 1"])
+def test_a_violation_after_a_burst_costs_only_its_own_block(when, monkeypatch):
+    scanned, scan = [], Evaluator._scan
+    monkeypatch.setattr(Evaluator, "_scan", lambda self, group: scanned.extend(group.indexes) or scan(self, group))
+    applied, apply = [], AlertRule._apply_completed
+    monkeypatch.setattr(AlertRule, "_apply_completed", lambda *given: applied.append(given[2].offset) or apply(*given))
+    values = [*(n % 50 for n in range(20_000)), 95, 5]
+    records = [Record(b"pump", b'{"c": %d, "d": 1}' % value, (), n, n) for n, value in enumerate(values)]
+    result = AlertRule(RuleSpec("rule", when=when), "readings").apply("readings", 0, records)
+    assert [json.loads(record.value)["state"] for record in result.records] == ["firing", "resolved"]
+    assert (scanned, applied) == ([0, 20_000, 20_001], [20_000, 20_001])
 
 
 def test_a_rule_with_a_pattern_reads_only_its_part_and_still_notices_another_case():
