@@ -118,6 +118,22 @@ def test_rules_share_the_current_values_unless_they_are_older_than_their_positio
         assert rule._rule.alarm_keys == {b":a"}
 
 
+def test_rules_that_have_missed_a_large_snapshot_gather_for_the_next(line, monkeypatch):
+    monkeypatch.setattr("headworks.stage.alarms.shared_start.PAUSE_S_PER_BYTE", 1000.0)
+    monkeypatch.setattr("headworks.stage.alarms.shared_start.PAUSE_S_MAX", 1000.0)
+    monkeypatch.setattr("headworks.stage.alarms.shared_start._pauses", pauses := {})
+    first, *late = (rule_process(line, name, "n > 5") for name in "abc")
+    first._open()
+    line.send(9)
+    assert first._fetch_current() is not None
+    for rule in late:
+        rule._open()
+        assert rule._fetch_current() is None
+    pauses.clear()
+    second, third = (rule._fetch_current() for rule in late)
+    assert second.frame is third.frame
+
+
 def test_rules_with_different_keys_take_turns_with_the_current_values(line, monkeypatch):
     monkeypatch.setattr("headworks.stage.alarms.shared_start.HELD_VALUES_MAX", 1)
     first, second = (rule_process(line, name, "n > 5", key=f"*{name}") for name in "ab")

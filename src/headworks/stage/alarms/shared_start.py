@@ -26,6 +26,7 @@ from headworks.streams.client.interface import KafkaClient
 
 HELD_VALUES_MAX = 30_000  # beyond these, a rule waits until others have released their snapshots
 SHARED_S = 5.0  # the age up to which a response serves further rules
+PAUSE_S_PER_BYTE, PAUSE_S_MAX = 5e-6, 3.0  # after a snapshot, in which further rules gather for the next
 UNSETTLED_S_MAX = 15.0  # the wait for sources that restore their latest records
 
 
@@ -43,6 +44,7 @@ class Snapshot:
 _lock = threading.Lock()
 _snapshots = WeakSet[Snapshot]()
 _unconfirmed = dict[Hashable, tuple[float, frozenset[str]]]()  # with the time of the request
+_pauses = dict[Hashable, tuple[float, float]]()  # from the request of the last snapshot, until the next may be taken
 
 
 class SharedStart:
@@ -84,7 +86,7 @@ class SharedStart:
                 inherited = fetch_rule_start(with_devices=False).inherited
                 self.snapshot = snapshot
                 return snapshot.current._replace(inherited=inherited)
-        if sum(len(snapshot.current.values) for snapshot in held) >= HELD_VALUES_MAX:
+        if self._is_gathering(now) or sum(len(snapshot.current.values) for snapshot in held) >= HELD_VALUES_MAX:
             return None
         start = fetch_rule_start()
         if not start.is_settled and time.monotonic() < self._positioned_at + UNSETTLED_S_MAX:
@@ -92,6 +94,16 @@ class SharedStart:
         tail = tail_of((self._topic, self._topic_id, start.origin), self._by)
         current = current_values(start, tail, client, self._topic)
         self.snapshot = Snapshot(self._identity, now, start.is_settled, current, tail)
+        size_bytes = sum(len(value.record.value or b"") for value in current.values)
         with _lock:
             _snapshots.add(self.snapshot)
+            _pauses[self._identity] = now, now + min(PAUSE_S_PER_BYTE * size_bytes, PAUSE_S_MAX)
         return current
+
+    def _is_gathering(self, now: float) -> bool:
+        """Whether the rule has just missed a snapshot. Rules that start one by one would otherwise take one each."""
+        with _lock:
+            for identity in [identity for identity, (_, until) in _pauses.items() if until <= now]:
+                del _pauses[identity]
+            pause = _pauses.get(self._identity)
+        return pause is not None and pause[0] <= self._positioned_at
