@@ -10,8 +10,8 @@ To the boot process this is an ordinary run, so PIDs, signals, logs, exit status
 If the connection ends without a status, the shell executes the stage's command again, which finds or starts another
 worker. Both ends always run the same code, so the protocol has no versions.
 
-Only the first stage of a worker, one with listeners, and one whose worker has exited come this way. The others join
-through the door that the first has brought (`host/placeholder_shell.py`).
+The first stage of a worker comes this way, and so does one with listeners. The others join through the door that the
+first has brought (`host/placeholder_shell.py`).
 
 Read next: `worker.py`.
 """
@@ -21,7 +21,6 @@ import os
 import socket
 import struct
 import sys
-import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 lazy import subprocess
@@ -29,16 +28,18 @@ lazy import subprocess
 import headworks
 from headworks.host import installed_code
 from headworks.host.placeholder_shell import (
-    CRASHES_VARIABLE,
+    CRASHES_MAX,
+    CRASHES_S,
     DOOR_LOCK_FD,
     DOOR_VARIABLE,
-    EXIT_VARIABLE,
     RUN_VARIABLES,
+    has_crashed_too_often,
+    note_worker_exit,
     shared_environment,
     wait_script,
     worker_name,
 )
-from headworks.host.stage_workers import RESTARTS_VARIABLE, WORKER_ARGUMENT, inherited_listeners
+from headworks.host.stage_workers import WORKER_ARGUMENT, inherited_listeners
 from headworks.native import connections
 from headworks.native.locks import lock_file, open_lock
 lazy from headworks.stage.worker_door import ShellConnection
@@ -49,14 +50,14 @@ LIFELINE_FD = 62
 ATTEMPTS_MAX = 5  # failed handovers
 WORKERS_MAX = 100  # for one environment
 RESPONSE_S = 60.0
-CRASHES_MAX, CRASHES_S = 4, 600.0  # after so many crashes of the worker in this time, the stages are separated
 
 
 def become_placeholder(directory: str) -> str:
     """Hand the stage to a worker. Returns only if that is impossible, with the reason."""
-    if _record_worker_exit() >= CRASHES_MAX:
-        return f"the shared worker has crashed {CRASHES_MAX} times within {CRASHES_S / 60:.0f} minutes"
+    print(note_worker_exit(os.environ), end="", file=sys.stderr, flush=True)
     with _new_door() as (door, door_fds):
+        if has_crashed_too_often(os.environ):
+            return f"the shared worker has crashed {CRASHES_MAX} times within {CRASHES_S / 60:.0f} minutes"
         return _join_worker(directory, door, door_fds)
 
 
@@ -92,21 +93,6 @@ def _join_worker(directory: str, door: str, door_fds: Sequence[int]) -> str:
         except OSError as error:  # also when the worker exits just now, because its last stage has stopped
             failures, reason = failures + 1, f"cannot start a shared worker: {error.strerror or error}"
     return reason
-
-
-def _record_worker_exit() -> int:
-    """Log the exit of the previous worker, if this run had one, and return the number of recent crashes."""
-    if not (cause := os.environ.pop(EXIT_VARIABLE, "")):
-        return 0
-    now = time.monotonic()
-    crashes = [at for at in map(float, os.environ.get(CRASHES_VARIABLE, "").split()) if now - at < CRASHES_S]
-    if cause == "crash":
-        crashes.append(now)
-    os.environ[CRASHES_VARIABLE] = " ".join(map(str, crashes))
-    os.environ[RESTARTS_VARIABLE] = f"{int(os.environ.get(RESTARTS_VARIABLE, '0')) + 1:+}"
-    event = "was killed or has crashed" if cause == "crash" else f"was restarted because {cause.partition(' ')[2]}"
-    print(f"the shared worker {event}; resuming from the last commit", file=sys.stderr, flush=True)
-    return len(crashes)
 
 
 def _connect(path: str, environment: Mapping[str, str]) -> socket.socket:

@@ -12,7 +12,8 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import NamedTuple, Self
 
-from headworks.host.placeholder_shell import RUN_VARIABLES
+from headworks.host.placeholder_shell import CRASHES_VARIABLE, RUN_VARIABLES, has_crashed_too_often, note_worker_exit
+from headworks.host.stage_workers import RESTARTS_VARIABLE
 
 KNOCKS_BYTES_MAX = 65536  # the capacity of a FIFO
 
@@ -39,7 +40,13 @@ class ShellConnection:
             self._requests = take_fifo("requests", os.O_RDONLY)
             lifeline = take_fifo("lifeline", os.O_RDONLY)
             stderr = open_file(f"/proc/{pid}/fd/2", os.O_RDWR | os.O_APPEND)
-            self.variables = _run_variables(pid)
+            environment = _environment_of(pid)
+            exit_line = note_worker_exit(environment)
+            if has_crashed_too_often(environment):
+                raise ConnectionRefusedError("the stage must run in its own process")
+            _write_unless_full(stderr, exit_line)
+            self.variables = {name: environment.get(name, "") for name in RUN_VARIABLES}
+            self.counts = f"{self.variables[RESTARTS_VARIABLE]} {environment.get(CRASHES_VARIABLE, '')}"
             self.descriptors = [lifeline, stderr]  # the caller closes these
             opened.pop_all()
 
@@ -60,10 +67,17 @@ class ShellConnection:
         os.close(self._replies)
 
 
-def _run_variables(pid: int) -> dict[str, str]:
+def _environment_of(pid: int) -> dict[str, str]:
     entries = os.fsdecode(Path(f"/proc/{pid}/environ").read_bytes()).split("\0")
-    environment = dict(entry.split("=", 1) for entry in entries if "=" in entry)
-    return {name: environment.get(name, "") for name in RUN_VARIABLES}
+    return dict(entry.split("=", 1) for entry in entries if "=" in entry)
+
+
+def _write_unless_full(descriptor: int, text: str) -> None:
+    """The log of one stage must not block the worker's main thread."""
+    os.set_blocking(descriptor, False)
+    with suppress(OSError):
+        os.write(descriptor, text.encode(errors="backslashreplace"))
+    os.set_blocking(descriptor, True)
 
 
 class DoorFiles(NamedTuple):
@@ -107,5 +121,6 @@ class Door:
         with suppress(OSError):  # the shell then starts an interpreter
             if has_room():
                 connection = ShellConnection(self._files.path, pid)
-        os.write(self._files.answers, b"%d %d\n" % (pid, os.getpid() if connection else 0))
+        answer = f"{pid} {os.getpid()} {connection.counts}\n" if connection else f"{pid} 0\n"
+        os.write(self._files.answers, answer.encode())
         return connection

@@ -12,9 +12,9 @@ from pathlib import Path
 import psutil
 import pytest
 
+from headworks.host.placeholder_shell import CRASHES_MAX
 from headworks.host.processes import thread_ticks
 from headworks.host.stage_workers import THREAD_NAME, TICK_THREAD_NAME, worker_of
-from headworks.stage.placeholder import CRASHES_MAX
 from headworks.stage.worker import STAGES_MAX
 from headworks.streams.address import bootstrap_of
 from support.cli import Site, site
@@ -90,7 +90,10 @@ def test_only_the_first_stage_of_a_worker_starts_an_interpreter() -> None:
         os.kill(first, signal.SIGKILL)
         assert_copied_once(here, *names)
         assert [unit["pid"] for unit in here.units().values()] == pids
-        here.hw("restart", *names[:2]).good()  # the door of the killed worker is still there
+        assert len(starts.read_text().split()) <= 5  # the first stage again, one that brings a door, and the worker
+        for name in names:
+            wait_for(lambda name=name: logs(here, name).count("the shared worker was killed") == 1)
+        here.hw("restart", *names[:2]).good()
         assert len({worker(here, name) for name in names}) == 1
         assert_copied_once(here, *names)
 
