@@ -196,7 +196,7 @@ def wiring_of(spec: StageSpec) -> Wiring:
     endpoint = Endpoint(patience_s=REQUEST_TIMEOUT_S)
     if not (endpoint.path and endpoint.token):
         return spec.wiring
-    return dict(json.loads(call(endpoint, "GET", "/v1/self/stage"))["wiring"])
+    return dict(json.loads(call(endpoint, "GET", "/v1/self/stage?writers=0"))["wiring"])
 
 
 def source_of(route: Route) -> Source:

@@ -182,6 +182,7 @@ class Topics:
         self.name = name or (f"{app}/{unit}" if unit else "somebody")
         self._timeout_s = patience_s
         self._existing_topics: set[str] = set()  # topics known to exist
+        self._declarations_path = DECLARED
         self._latest_specs: dict[str, TopicSpec] | None = None  # the current declarations, for consumers
         self._other_release_specs: dict[str, TopicSpec] = {}  # the other release's declarations during a rolling update
         self._refreshed_at, self._is_unavailable = -REFRESH_S, False
@@ -224,7 +225,7 @@ class Topics:
     def specs(self) -> dict[str, TopicSpec]:
         """The topic declarations at the time of first access; empty without a platform."""
         endpoint = Endpoint()
-        return _parse_specs(call(endpoint, "GET", DECLARED)) if endpoint.path and endpoint.token else {}
+        return _parse_specs(call(endpoint, "GET", self._declarations_path)) if endpoint.path and endpoint.token else {}
 
     def _spec(self, topic: str, max_age_s: float) -> TopicSpec | None:
         """A topic's declaration, at most `max_age_s` old, or the last known one while the platform is unavailable.
@@ -235,7 +236,7 @@ class Topics:
             endpoint = Endpoint(patience_s=0.0 if max_age_s or self._is_unavailable else REFRESH_TIMEOUT_S)
             if endpoint.path and endpoint.token:
                 try:
-                    response = call(endpoint, "GET", DECLARED)
+                    response = call(endpoint, "GET", self._declarations_path)
                     self._latest_specs, self._other_release_specs, self._is_unavailable = (
                         _parse_specs(response),
                         _parse_specs(response, "other"),

@@ -36,6 +36,7 @@ from headworks.stage.interface import RefusedWrite
 from headworks.stage.kafka import notes
 from headworks.stage.kafka.chain import ALL, transaction_of
 from headworks.stage.kafka.notes import Noted
+from headworks.stage.kafka.single_topic import SingleTopic
 from headworks.stage.kafka.topics import RENEW_S
 from headworks.stage.route import Route
 from headworks.streams.client import dead_letters
@@ -50,12 +51,11 @@ from headworks.streams.client.interface import (
     Move,
     Transactions,
 )
-from headworks.streams.client.topic_lookup import id_of
+from headworks.streams.client.topic_lookup import has_topic, id_of
 from headworks.streams.client.transactions import PreparedCommit, TransactionalProducer
 from headworks.streams.log.record_batch import Record
 from headworks.streams.log.record_columns import RecordColumns
 from headworks.streams.protocol import error_codes
-from headworks.unit.topics import Topics
 
 FAULTS = {  # error codes with which a cluster rejects individual records
     f"kafka_{code}"
@@ -389,7 +389,7 @@ def _with_origin(records: Sequence[Record], node: str) -> list[Record]:
 
 def ensure_topic(client: KafkaClient, topic: str, partitions: int) -> tuple[str, int]:
     """Create a topic if it does not exist. Returns its id and partition count."""
-    if topic not in client.topics():
+    if not has_topic(client, topic):
         with suppress(Conflict):
             client.create_topic(topic, partitions, {})
     return id_of(client, topic)
@@ -402,7 +402,7 @@ def create_target(route: Route) -> TopicTarget:
     receipts = Receipts(route.client(source), route.source_group) if is_link else None
     origin = os.environ.get("HEADWORKS_TOPICS_NODE", "") if target.is_shared else ""
     way = Way(route.same_cluster, route.spec.instances == 1, receipts, origin)
-    declared = Topics().specs.get(target.name) if target.is_platform_topic else None
+    declared = SingleTopic(target.name).specs.get(target.name) if target.is_platform_topic else None
     client = route.client(target)
     has_own_limit = declared is not None and "max.message.bytes" in declared.settings  # it counts compressed bytes
     if not (SOURCES[source.kind].replayable or "compression" in target.options or has_own_limit):

@@ -6,7 +6,7 @@ Read next: `avro.py`, `records/typed_records.py`.
 
 import os
 from collections.abc import Callable, Mapping, Sequence
-from functools import lru_cache
+from functools import cache, lru_cache
 
 from headworks.errors import Refused
 from headworks.foundation import installer
@@ -14,9 +14,9 @@ from headworks.model.records.field_types import TEXT, FieldTypes
 from headworks.model.records.schema_types import schema_types
 from headworks.model.specs import TopicSchema
 from headworks.records.typed_records import CACHED_HEADERS_MAX, parse_types, raw_types, types_header, without_types
+from headworks.stage.kafka.single_topic import SingleTopic
 from headworks.stage.route import Route
 from headworks.streams.log.record_batch import Headers, Record
-from headworks.unit.topics import Topics
 lazy from headworks.stage.transforms.avro import AvroDecoder
 
 REGISTRY_VARIABLE = "AVRO_REGISTRY_URL"
@@ -26,11 +26,12 @@ class RecordDecoder:
     """`Decoder` for the source of a route."""
 
     def __init__(self, route: Route) -> None:
-        self._topics = Topics() if route.source.is_platform_topic else None
+        self._topics_for = cache(SingleTopic) if route.source.is_platform_topic else None
         self._avro = avro_decoder(os.environ) if route.source.in_kafka else None
 
     def for_batch(self, source: str, records: Sequence[Record]) -> Callable[[Record], Record] | None:
-        topics, avro = self._topics, self._avro
+        topics = self._topics_for(source) if self._topics_for else None
+        avro = self._avro
         if topics is None or (spec := topics.declaration(source)) is None or (schema := spec.schema) is None:
             return avro
         return lambda record: with_schema_types(topics.converted(source, avro(record) if avro else record), schema)
@@ -51,7 +52,8 @@ def avro_decoder(environment: Mapping[str, str]) -> Callable[[Record], Record] |
 
 def target_types(route: Route) -> FieldTypes:
     """The field types that the schema of the target topic requires of a query's results."""
-    spec = Topics().declaration(route.target.name) if route.spec.sql and route.target.is_platform_topic else None
+    name = route.target.name
+    spec = SingleTopic(name).declaration(name) if route.spec.sql and route.target.is_platform_topic else None
     return schema_types(spec.schema.text) if spec and spec.schema else {}
 
 

@@ -18,6 +18,7 @@ from headworks.model.stage.positions import Position
 from headworks.stage import memory
 from headworks.stage.kafka.fetch_buffer import read_until
 from headworks.streams.client.interface import END, START, KafkaClient
+from headworks.streams.client.topic_lookup import has_topic
 from headworks.streams.client.topics import create
 from headworks.streams.log.record_batch import Record
 
@@ -169,7 +170,7 @@ def _fact(topic: str) -> str:
 
 
 def _changelog_records(client: KafkaClient, topic: str) -> Iterator[Record]:
-    if topic not in client.topics():
+    if not has_topic(client, topic):
         with suppress(Conflict):
             create(client, topic, 1, _CONFIGS)
     elif client.topic_configs(topic).get("cleanup.policy") != "compact":  # deleted, and recreated by a write

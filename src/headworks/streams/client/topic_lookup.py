@@ -1,9 +1,21 @@
 """Looks up the partitions and the id of a topic."""
 
-from headworks.errors import Corrupt, NotFound, Unavailable
+from headworks.errors import Corrupt, Denied, Error, NotFound, Unavailable
 from headworks.streams.client.group_offsets import short_id
 from headworks.streams.client.interface import KafkaClient, TopicPartition
 lazy from headworks.streams.broker.problem_reports import damages
+
+
+def has_topic(client: KafkaClient, name: str) -> bool:
+    """Whether a listing would show the topic, without the cost of describing all others."""
+    try:
+        return name in client.topics([name])
+    except NotFound, Denied:
+        return False
+    except Error as error:
+        if not error.code.startswith("kafka_"):  # the broker has not responded
+            raise
+        return name in client.topics()  # which omits a topic with corrupt metadata
 
 
 def partitions_of(cluster: KafkaClient, name: str) -> list[TopicPartition]:

@@ -47,6 +47,14 @@ def load(home: Path) -> dict[str, dict[str, str]]:
     return stages
 
 
+def entries_of(home: Path, stage: str) -> dict[str, str]:
+    """The entries of one stage. The file is not read if this process has written it last."""
+    with _lock:
+        if _written is not None and _written.version == _version(home / Layout.STAGE_MEMORY):
+            return dict(_written.stages.get(stage, {}))
+    return load(home).get(stage, {})
+
+
 def store(
     home: Path, stage: str, entries: Mapping[str, str], declared: Container[str], *, may_append: bool = False
 ) -> None:

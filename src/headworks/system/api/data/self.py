@@ -96,7 +96,7 @@ async def about(context: ApiContext, http: Http) -> Self:
 
 @endpoint("GET", "/v1/self/stage")
 async def stage(context: ApiContext, http: Http) -> OwnStage:
-    """Get the current configuration of the calling stage's chain."""
+    """Get the current configuration of the calling stage's chain. `writers=0` omits those, which visit every unit."""
     state = context.controller.state
     instance = state.instances.get(unit_of(context, http).instance)
     spec = state.spec_of(instance) if instance is not None else None
@@ -105,7 +105,8 @@ async def stage(context: ApiContext, http: Http) -> OwnStage:
     wiring = spec.stage.wiring
     if state.spec is not None and stage_wiring.unresolved_stages(wiring):
         wiring = await asyncio.to_thread(stage_wiring.resolved_wiring, context.home, state.spec, wiring)
-    return OwnStage(wiring, _topic_writers(state), _stage_home(context, spec), _nodes(context))
+    writers = {} if http.query_params.get("writers") == "0" else _topic_writers(state)
+    return OwnStage(wiring, writers, _stage_home(context, spec), _nodes(context))
 
 
 def _nodes(context: ApiContext) -> dict[str, tuple[str, ...] | None] | None:
@@ -137,8 +138,8 @@ class StageMemory(msgspec.Struct, frozen=True):
 async def recall(context: ApiContext, http: Http) -> StageMemory:
     """Get the facts that the calling stage keeps in the home."""
     name = _position_name(context, http)
-    stages = await asyncio.to_thread(stage_memory.load, Path(context.home))
-    return StageMemory(stages.get(name, {}), _is_migrated(context))
+    entries = await asyncio.to_thread(stage_memory.entries_of, Path(context.home), name)
+    return StageMemory(entries, _is_migrated(context))
 
 
 @endpoint("POST", "/v1/self/stage/memory", body=StageMemory)

@@ -4,6 +4,7 @@ Read next: `system/processes/broker.py`, `system/processes/declared_topics.py`.
 """
 
 import asyncio
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Literal
 
@@ -70,12 +71,26 @@ async def topics(context: ApiContext, http: Http) -> Topics:
 
 @endpoint("GET", "/v1/self/topics")
 async def own_topics(context: ApiContext, http: Http) -> Topics:
-    """Get the broker's location and the topics as declared by the calling run's release."""
-    response, caller = await topics(context, http), unit_of(context, http)
+    """Get the broker's location and the topics as declared by the calling run's release.
+
+    With `topic`, the response has only the declarations of that topic, and no faults.
+    """
+    caller = unit_of(context, http)
     instance = context.controller.state.instances.get(caller.instance)
     version = instance.run.version if instance is not None and instance.run is not None else ""
     own_topics, other = topics_by_release(context.controller.state, caller.app, version)
+    if name := http.query_params.get("topic"):
+        broker = context.broker
+        declared = _only(name, own_topics) or _only(name, context.topics.specs)
+        bootstrap = await asyncio.to_thread(broker.bootstrap)
+        restarts = broker.process.restarts
+        return Topics(bootstrap, broker.engine, broker.state, restarts, {}, declared, other=_only(name, other))
+    response = await topics(context, http)
     return msgspec.structs.replace(response, topics={**response.topics, **own_topics}, other=other)
+
+
+def _only(name: str, specs: Mapping[str, TopicSpec]) -> dict[str, TopicSpec]:
+    return {name: specs[name]} if name in specs else {}
 
 
 @endpoint("POST", "/v1/topics", role="admin")
