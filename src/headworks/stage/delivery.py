@@ -43,6 +43,7 @@ from headworks.stage.interface import (
     Suspendable,
     move_position,
 )
+from headworks.stage.opening import opening_slot
 from headworks.stage.tick.slots import next_slot
 from headworks.stage.transforms.transform import Result, Sql, Transform, Unchanged, lookups_of
 from headworks.streams.log.record_batch import Record
@@ -176,7 +177,8 @@ class Delivery:
         while not stopping.is_set():
             before = self.progress.delivered
             try:
-                self._open()
+                with opening_slot() if self.reader is not None and not failures else nullcontext():
+                    self._open()
                 is_open = True
                 while not stopping.is_set():
                     if self._every_s:
