@@ -117,7 +117,7 @@ def committed_and_lost_of_groups(cluster: Cluster, groups: Sequence[str]) -> dic
             results[group.group] = _committed_and_lost(group.topics, action)
         return results
 
-    results = {}
+    results = dict[str, CommittedAndLost]()
     for batch in batched(groups, GROUPS_PER_REQUEST):
         results |= cluster.persist(partial(attempt, batch))
     return results
