@@ -28,7 +28,7 @@ CRASHES_VARIABLE = "HEADWORKS_WORKER_CRASHES"  # their monotonic times
 EXIT_VARIABLE = "HEADWORKS_WORKER_EXIT"  # set by the shell: `restart REASON` or `crash`
 DOOR_VARIABLE = "HEADWORKS_WORKER_DOOR"  # set by the shell if it passes on the lock of this door
 DOOR_LOCK_FD = 9
-DOOR_WAIT_S = 60
+DOOR_WAIT_S = 300  # for the lock; hundreds of shells may be waiting on an overloaded machine
 DOORS = "doors"  # their parent, in the directory of the workers
 RUN_VARIABLES = (
     "HEADWORKS_UNIT", "HEADWORKS_INSTANCE", "HEADWORKS_RUN", "HEADWORKS_TOKEN", "HEADWORKS_STAGE", RESTARTS_VARIABLE,

@@ -9,11 +9,11 @@ import os
 from collections import deque
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from pathlib import Path
 from typing import NamedTuple, Self
 
 from headworks.host.placeholder_shell import CRASHES_VARIABLE, RUN_VARIABLES, has_crashed_too_often, note_worker_exit
 from headworks.host.stage_workers import RESTARTS_VARIABLE
+from headworks.native import processes
 
 KNOCKS_BYTES_MAX = 65536  # the capacity of a FIFO
 
@@ -68,8 +68,9 @@ class ShellConnection:
 
 
 def _environment_of(pid: int) -> dict[str, str]:
-    entries = os.fsdecode(Path(f"/proc/{pid}/environ").read_bytes()).split("\0")
-    return dict(entry.split("=", 1) for entry in entries if "=" in entry)
+    if not (variables := processes.environment(pid)):
+        raise ProcessLookupError(f"cannot read the environment of {pid}")
+    return {os.fsdecode(name): os.fsdecode(value) for name, value in variables.items()}
 
 
 def _write_unless_full(descriptor: int, text: str) -> None:
@@ -89,7 +90,7 @@ class DoorFiles(NamedTuple):
 
 
 class Door:
-    """The door that a worker serves, once a placeholder has brought one. Only `replace` is thread-safe."""
+    """The door that a worker serves, once a placeholder has brought one. Only `adopt` is thread-safe."""
 
     def __init__(self) -> None:
         self._files: DoorFiles | None = None
@@ -100,7 +101,7 @@ class Door:
         """They become readable when a shell knocks."""
         return [self._files.knocks] if self._files else []
 
-    def replace(self, files: DoorFiles) -> None:
+    def adopt(self, files: DoorFiles) -> None:
         """Serve this door from the next `accept` on."""
         self._replacements.append(files)
 
