@@ -30,6 +30,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NoReturn
 
+from headworks.host.placeholder_shell import DOOR_VARIABLE
 from headworks.host.stage_workers import DIRECTORY_VARIABLE, POOL_VARIABLE, RULES_POOL, THREAD_NAME
 from headworks.native.limits import open_files_limits, set_open_files_limit
 from headworks.native.polling import is_hung_up, ready
@@ -41,6 +42,7 @@ from headworks.stage.report_round import ReportRound
 from headworks.stage.run_context import RunContext, run_context
 from headworks.stage.running import END_S, run_stage, tune_garbage_collector
 from headworks.stage.tick.ticks import Ticks
+from headworks.stage.worker_door import Door, DoorFiles, ShellConnection
 from headworks.streams.client.handover import handover
 from headworks.unit import Unit
 from headworks.unit.calls import run_variables
@@ -56,13 +58,19 @@ RETIRE_S = 1.0  # for the other stages when one is stuck; with `END_S` less than
 UNUSED_MODULES = ("pyarrow._azurefs", "pyarrow._gcsfs", "pyarrow._hdfs", "pyarrow._s3fs")
 _CREDENTIALS = struct.Struct("3i")
 _ticks = Ticks()
+_door = Door()
 
 
 class HostedStage:
     """The stage of one placeholder. Its thread receives and runs it; the main thread relays stop and status."""
 
     def __init__(
-        self, connection: socket.socket, changed: PollableEvent, reports: ReportRound, *, has_room: bool
+        self,
+        connection: socket.socket | ShellConnection,
+        changed: PollableEvent,
+        reports: ReportRound,
+        *,
+        has_room: bool,
     ) -> None:
         self._reports = reports
         self.connection, self.has_room, self._changed = connection, has_room, changed
@@ -70,6 +78,7 @@ class HostedStage:
         self.is_started = self.is_stop_requested = self.is_finished = self.is_stuck = False
         self.name, self._status = "", 1
         self._descriptors: list[int] = []
+        self._pid = 0  # of the placeholder
         threading.Thread(target=self._serve, daemon=True).start()
 
     def _serve(self) -> None:
@@ -85,22 +94,36 @@ class HostedStage:
 
     def _receive(self) -> dict[str, str]:
         """The variables of the run; empty if it does not start here."""
-        header, self._descriptors, _, _ = socket.recv_fds(self.connection, NUMBER.size, PASSED_FILES_MAX)
-        if len(header) < NUMBER.size:
+        if isinstance(self.connection, ShellConnection):
+            self._pid = self.connection.pid
+            self._descriptors = self.connection.descriptors
+            variables = self.connection.variables
+        elif not (variables := self._receive_from_interpreter(self.connection)):
             return {}
-        entries = os.fsdecode(receive_exactly(self.connection, *NUMBER.unpack(header))).split("\0")
-        self.connection.sendall(NUMBER.pack(os.getpid() if self.has_room else 0))
         receive_exactly(self.connection, len(START))
         lifeline = self._descriptors[0]
         fcntl.fcntl(lifeline, fcntl.F_SETOWN, os.getpid())
         fcntl.fcntl(lifeline, fcntl.F_SETSIG, signal.SIGKILL)
         fcntl.fcntl(lifeline, fcntl.F_SETFL, os.O_ASYNC)
-        return {} if is_hung_up(lifeline) else dict(entry.split("=", 1) for entry in entries)
+        if is_hung_up(lifeline):
+            return {}
+        if door := variables.pop(DOOR_VARIABLE, ""):
+            _door.adopt(DoorFiles(door, knocks=self._descriptors.pop(), answers=self._descriptors.pop()))
+        return variables
+
+    def _receive_from_interpreter(self, connection: socket.socket) -> dict[str, str]:
+        header, self._descriptors, _, _ = socket.recv_fds(connection, NUMBER.size, PASSED_FILES_MAX)
+        if len(header) < NUMBER.size:
+            return {}
+        peer = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+        self._pid = _CREDENTIALS.unpack(peer)[0]
+        entries = os.fsdecode(receive_exactly(connection, *NUMBER.unpack(header))).split("\0")
+        connection.sendall(NUMBER.pack(os.getpid() if self.has_room else 0))
+        return dict(entry.split("=", 1) for entry in entries)
 
     def _run(self, variables: dict[str, str]) -> None:
         _, stderr, *listeners = self._descriptors
-        peer = self.connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-        threads = worker_threads.ThreadGroup(f"{THREAD_NAME}{_CREDENTIALS.unpack(peer)[0]}", stderr)
+        threads = worker_threads.ThreadGroup(f"{THREAD_NAME}{self._pid}", stderr)
         threads.enter()
         run_variables.set(ChainMap(variables, os.environ))
         self.name, unit = variables["HEADWORKS_UNIT"], Unit()
@@ -168,10 +191,10 @@ class Worker:
             self._accept()
             if not self._stages:
                 os._exit(0)
-            if self._terminated.fileno() in self._wait([self._listener, self._terminated], TURN_S):
+            if self._terminated.fileno() in self._wait([self._listener, self._terminated, *_door.descriptors], TURN_S):
                 self._retire(END_S, "it received a stop signal")
 
-    def _wait(self, files: list[socket.socket | PollableEvent], timeout_s: float) -> set[int]:
+    def _wait(self, files: list[socket.socket | PollableEvent | int], timeout_s: float) -> set[int]:
         """Relay stop requests, and return the readable descriptors."""
         started = [stage for stage in self._stages if stage.is_started]
         readable = ready([*files, self._changed, *(stage.connection for stage in started)], timeout_s=timeout_s)
@@ -181,6 +204,8 @@ class Worker:
         return readable
 
     def _accept(self) -> None:
+        if shell := _door.accept(self._has_room):
+            self._stages.append(HostedStage(shell, self._changed, self._reports, has_room=True))
         with suppress(BlockingIOError):
             connection, _ = self._listener.accept()
             self._stages.append(HostedStage(connection, self._changed, self._reports, has_room=self._has_room()))
