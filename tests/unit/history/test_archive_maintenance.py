@@ -243,6 +243,17 @@ def test_the_target_warns_of_a_failed_merge_until_it_succeeds(archive, monkeypat
     assert archive.names() == [(day_of(ago(5)), 1), ("", 2)]
 
 
+def test_an_archive_without_files_starts_no_child(archive, monkeypatch):
+    archive.path.mkdir()
+    child_route = route(target=f"parquet:{archive.path}?merge=daily")
+    upkeep = Maintenance(child_route, archive.storage, every_s=3600)
+    monkeypatch.setattr(maintenance, "ROUND_MODULE", "no_such_module")
+    upkeep._run_in_child(archive.storage)
+    archive.write(ago(1))
+    with pytest.raises(Unavailable, match="no_such_module"):
+        upkeep._run_in_child(archive.storage)
+
+
 def test_retention_deletes_whole_files_in_order_but_never_the_newest(archive, monkeypatch):
     monkeypatch.setattr(recoverable_files, "KEEP_S", 0)
     for times_ms in ([ago(30)], [ago(30), ago(10)], [ago(30)], [ago(30)]):

@@ -132,7 +132,9 @@ class Maintenance:
                 log.info("cannot summarise the files of %s: %s", self._route.target.shown, error)
 
     def _run_in_child(self, storage: DirectoryStorage) -> None:
-        """The child takes the locks itself, and a round may be killed at any point."""
+        """The child takes the locks itself, and a round may be killed at any point. A new archive needs none."""
+        if not (storage.list_files() or RecoverableFiles(storage).has_state or read_journal(storage).corrections):
+            return
         endpoint = Endpoint()
         env = {**os.environ, "HEADWORKS_SOCKET": endpoint.path, "HEADWORKS_TOKEN": endpoint.token}
         request = (self._route.target, self._route.target_group)
