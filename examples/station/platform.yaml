@@ -67,17 +67,18 @@ services:                   # your own long-running programs
     command: [python, plc.py, --port, "${plc_port}"]
     ready: {tcp: "${plc_port}"}
 
+  history:                  # loads five simulated days and exits; as a task, it would delay `hw up --wait`
+    command: [python, history.py]
+    ready: spawned
+    restart: on-failure
+    depends_on: {archive: ready, pumps: ready}
+
 tasks:                      # your own programs that run to completion
   report:
     command: [python, report.py]
     trigger: {cron: "*/5 * * * *"}
     retries: 3
     depends_on: {pumps: ready}
-
-  history:                  # loads five simulated days into a new station
-    command: [python, history.py]
-    trigger: on-start
-    depends_on: {archive: ready}
 
   storm:                    # `hw run storm` floods a tank, which raises the alarm
     command: [python, storm.py, --port, "${plc_port}"]

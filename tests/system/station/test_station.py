@@ -4,6 +4,7 @@ import os
 import re
 import signal
 from collections.abc import Iterator
+from typing import Any
 
 import pytest
 
@@ -25,8 +26,14 @@ def station() -> Iterator[Site]:
 
 
 def test_the_station_collects_reports_and_raises_its_alarm(station: Site) -> None:
+    def last_day() -> list[dict[str, Any]]:
+        return station.hw("report", "pumping", "--last", "day", "--json").good().json["rows"]
+
+    early = last_day()  # the simulated days may still be loading
     assert "3 tests passed" in station.hw("test").good().out
-    shifts = station.hw("report", "pumping", "--last", "day", "--json").good().json["rows"]
+    wait_for(lambda: station.units()["history"]["found"] == "done", "the simulated days")
+    shifts = last_day()
+    assert all(row["volume"] is None or row["coverage"] > 0 for row in early)
     assert len(shifts) == 6 and all(row["volume"] > 100 and row["coverage"] > 0 for row in shifts)
     wait_for(lambda: station.hw("values", "write", "pump-2", "stop_level", "1.2", "--expect", "0.8").good())
     wait_for(lambda: station.hw("values", "get", "pump-1.stop_level", "pump-2.stop_level").out == "0.8\n1.2\n")
