@@ -38,6 +38,11 @@ def cpu_s() -> float:
     return struct.unpack("Q", os.read(counter, 8))[0] / 1e9
 
 
+def counts_detached_processes() -> bool:
+    """Whether `cpu_s` includes platforms. Call it before they start."""
+    return _task_clock() is not None
+
+
 @cache
 def _task_clock() -> int | None:
     number = PERF_EVENT_OPEN.get(os.uname().machine)

@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from support import costs
 from support.tidy import ROOT
 
 SMALL: dict[str, tuple[str, ...]] = {  # command: expected output lines
@@ -37,6 +38,7 @@ SMALL: dict[str, tuple[str, ...]] = {  # command: expected output lines
     "sql_dashboard --days 4": ("| later queries |",),
     "history_changes --days 1 --millions 1": ("| correct one key |", "| join the hours of that day |"),
     "reports --meters 10": ("| 31 days of 10 meters |",),
+    "interfaces --devices 3": ("| `hw values ls` |", "| console: 50 devices |", "| SQL: first query |"),
     "quiet_rules --seconds 2": ("| 50 |",),
     "alarm_latency --seconds 3": ("250ms",),
     "capture_tables --rows 2800": ("| catalog check |",),
@@ -90,6 +92,8 @@ def run_small(command: str) -> None:
     name, *options = command.split()
     if name == "whole_platform" and (os.geteuid() or not os.path.exists("/dev/loop-control")):
         pytest.skip("a loop device cannot be mounted here")
+    if name == "interfaces" and not costs.counts_detached_processes():
+        pytest.skip("perf_event_open is not permitted here")
     env = {**os.environ, "PIP_RETRIES": "1", "PIP_DEFAULT_TIMEOUT": "20"}
     script = ROOT / "benchmarks" / f"{name}.py"
     done = subprocess.run([sys.executable, script, *options], env=env, capture_output=True, text=True, check=False)
