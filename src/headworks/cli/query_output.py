@@ -5,6 +5,7 @@ import json
 import math
 import sys
 import tempfile
+from collections.abc import Iterable, Sequence
 from decimal import Decimal
 from typing import Any
 
@@ -13,7 +14,7 @@ from headworks.cli.text import cells
 from headworks.errors import Refused
 from headworks.foundation.control_characters import escape_controls
 from headworks.foundation.spreadsheet_text import escape_formula
-from headworks.historian.queries.engine import NESTED, Result
+lazy from headworks.historian.queries.engine import NESTED, Result
 
 ROWS_MAX, CHARACTERS_MAX = 100_000, 32_000_000  # of a table or JSON result
 PADDING_MAX = 80
@@ -22,12 +23,16 @@ _NUMBERS = {*_INTEGERS, "float", "double", "decimal"}
 
 
 def print_csv(result: Result) -> None:
-    """Strings that a spreadsheet would evaluate get a leading apostrophe."""
-    numeric = [kind in _NUMBERS for kind in result.types]
+    """Print the result of a query as CSV."""
+    print_csv_rows(result.names, [kind in _NUMBERS for kind in result.types], result.rows)
+
+
+def print_csv_rows(names: Sequence[str], numeric: Sequence[bool], rows: Iterable[Sequence[str | None]]) -> None:
+    """Print CSV without loading DuckDB. Strings that a spreadsheet would evaluate get a leading apostrophe."""
     with tempfile.TemporaryFile("w+", newline="") as spool:
         writer = csv.writer(spool)
-        writer.writerow(map(escape_formula, result.names))
-        for row in result.rows:
+        writer.writerow(map(escape_formula, names))
+        for row in rows:
             writer.writerow(
                 [text if is_number else escape_formula(text) for text, is_number in zip(row, numeric, strict=True)]
             )

@@ -23,8 +23,7 @@ from headworks.foundation.durations import span
 from headworks.foundation.sizes import pluralize
 from headworks.names import on_node, short, short_names
 from headworks.operations.times import clock
-lazy from headworks.cli.query_output import print_csv
-lazy from headworks.historian.queries.engine import Result
+lazy from headworks.cli.query_output import print_csv_rows
 lazy from headworks.model.alarms.controls import shown_id
 
 OUTPUT_LINES = 3
@@ -176,9 +175,9 @@ def history_view(response: AlertHistory, display: Display) -> list[str]:
 def print_history_csv(table: AlertTable) -> None:
     """Print `hw.alerts.table/1`."""
     names, rows = table["columns"], table["rows"]
-    types = ["varchar" if any(isinstance(row[n], str) for row in rows) else "double" for n in range(len(names))]
+    numeric = [not any(isinstance(row[n], str) for row in rows) for n in range(len(names))]
     texts = (tuple(cell if isinstance(cell, str | None) else json.dumps(cell) for cell in row) for row in rows)
-    print_csv(Result(names, types, texts, []))
+    print_csv_rows(names, numeric, texts)
 
 
 def retired_view(response: RetiredDevice, display: Display) -> list[str]:

@@ -31,6 +31,7 @@ PRELOADED = (
     "headworks.cli.commands.query",
     "headworks.cli.commands.report",
     "headworks.cli.query_output",
+    "headworks.historian.queries.engine",
     "headworks.historian.reports.documents",
     "headworks.historian.reports.sending",
     "headworks.historian.reports.running",
