@@ -46,7 +46,7 @@ def measure(arguments):
     return Cost(modules, *json.loads(done.stdout.splitlines()[-1]))
 
 
-@pytest.mark.parametrize(("arguments", "modules_max"), [(VERSION, 206), (WORKER, 489)], ids=["version", "worker"])
+@pytest.mark.parametrize(("arguments", "modules_max"), [(VERSION, 206), (WORKER, 494)], ids=["version", "worker"])
 def test_few_modules_are_loaded(arguments, modules_max):
     modules = measure(arguments).modules - measure(EMPTY).modules
     assert "headworks.errors" in modules

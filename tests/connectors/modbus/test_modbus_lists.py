@@ -118,7 +118,9 @@ def test_a_dead_unit_behind_a_gateway_is_retried_less_often() -> None:
             poller.until(lambda: poller.rows["d0"][-1]["level"] == 1000)
 
 
-def test_a_poll_that_is_lost_to_dying_neighbours_is_counted_without_a_second_alert(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_poll_that_is_lost_to_dying_neighbours_is_counted_without_a_second_alert(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr("headworks.stage.missed_input.SKIPPED_S_MIN", 1.0)
     with modbus_fleet(1) as fleet:
         rows = [{"port": str(fleet.ports[0]), "unit_id": unit} for unit in "123"]

@@ -1,11 +1,13 @@
 """A live source shares no worker with a stage that can block in a table or a lookup."""
 
+import pytest
+
 from headworks.config import load
 from headworks.config.building.host_checks import Checks
 from headworks.model.alarms.rules import RuleSpec
 from headworks.model.specs import PlatformSpec
 from headworks.model.stage.specs import StageSpec
-from headworks.system.runs.hooks.stage_worker import QUERY_POOLS_MAX, worker_pool
+from headworks.system.runs.hooks.stage_worker import QUERY_POOLS_MAX, SMALL_PLANT_STAGES_MAX, worker_pool
 
 
 def pools_of(directory, stages):
@@ -28,6 +30,34 @@ def test_live_sources_and_rules_are_kept_apart(tmp_path):
     pools = pools_of(tmp_path, stages)
     assert pools.pop("a") == pools["b"]
     assert len(set(pools.values())) == len(pools) == 5
+
+
+SMALL_PLANT = """
+  source: {from: "mqtt://127.0.0.1/a", to: raw}
+  archive: {from: raw, to: "parquet:archive/"}
+  means: {from: raw, to: means, window: 1m, sql: select avg(c) as c from records}
+"""
+
+
+def test_the_local_stages_of_a_small_plant_join_its_rules(tmp_path):
+    pools = pools_of(tmp_path, SMALL_PLANT)
+    assert pools.pop("source") == "live"
+    assert set(pools.values()) == {"rules"}
+
+
+@pytest.mark.parametrize(
+    "more",
+    [
+        '  store: {from: raw, to: "sqlite:a.db?table=raw"}',
+        '  uplink: {from: raw, to: "kafka://127.0.0.1:9092/raw"}',
+        '  bucket: {from: raw, to: "parquet:s3://bucket/raw/?region=eu-west-1&credentials=aws"}',
+        "  recursive: {from: raw, to: b, sql: select 1 as c union select c from records}",
+        "".join(f"  copy{n}: {{from: raw, to: copy{n}}}\n" for n in range(SMALL_PLANT_STAGES_MAX)),
+    ],
+    ids=["table", "cluster", "bucket", "union", "many"],
+)
+def test_rules_stay_alone_if_a_stage_can_block_or_the_plant_is_large(tmp_path, more):
+    assert list(pools_of(tmp_path, SMALL_PLANT + more).values()).count("rules") == 1
 
 
 def test_the_number_of_workers_is_bounded(tmp_path):

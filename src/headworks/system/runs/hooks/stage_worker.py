@@ -2,6 +2,7 @@
 
 A stage that does not stop takes its worker with it (`stage/worker.py`). That only delays most stages, but a live source
 misses readings. Live sources therefore never share a worker with a stage whose query or target can block.
+Rules lose nothing in a restart, so on a small plant they save an interpreter by sharing theirs with local stages.
 """
 
 import hashlib
@@ -30,6 +31,7 @@ QUERY_POOLS_MAX = 8  # each costs an interpreter; the last one takes all remaini
 CODE_CHECK_S = 1.0  # the stages that start within this time share one check of the installed code
 UNUSED_DOOR_S = 86400.0  # after which a door is removed; the next stage would create it again
 _SHELL_VARIABLE = re.compile(r"(?!(IFS|OPTIND|PS[124]|LINENO|PPID)$)[A-Za-z_]\w*", re.ASCII)  # passed on unchanged
+SMALL_PLANT_STAGES_MAX = 20  # including sources and rules
 _UNBOUNDED_SQL = re.compile(r"\b(union|regexp)|\$\{", re.IGNORECASE)  # recursion, backtracking, or a query in a file
 _REPEATED_GROUP = re.compile(r"\)[+*{]")
 
@@ -105,6 +107,8 @@ def shares_worker(unit: UnitSpec) -> bool:
 def worker_pool(stage: StageSpec, platform: PlatformSpec) -> str:
     """Only stages of the same pool share a worker."""
     pool = _preferred_pool(stage)
+    if not pool and _fits_beside_rules(platform):
+        return RULES_POOL
     if not pool.startswith(QUERY_POOL):
         return pool
     pools = {_preferred_pool(unit.stage) for unit in platform.units.values() if unit.stage is not None}
@@ -122,6 +126,23 @@ def _preferred_pool(stage: StageSpec) -> str:
         if not (stage.lookups or _UNBOUNDED_SQL.search(sql)):
             return LIVE_POOL
     return f"{QUERY_POOL}-{hashlib.blake2b(ascii(sql).encode(), digest_size=4).hexdigest()}"
+
+
+def _fits_beside_rules(platform: PlatformSpec) -> bool:
+    """Whether the plant is small, and all stages of the general worker can join the rules, which saves that worker."""
+    units = [unit for unit in platform.units.values() if unit.stage is not None]
+    if len(units) > SMALL_PLANT_STAGES_MAX:
+        return False
+    stages = [unit.stage for unit in units if unit.stage is not None and shares_worker(unit)]
+    has_rules = any(_preferred_pool(stage) == RULES_POOL for stage in stages)
+    return has_rules and all(_is_local(stage) for stage in stages if not _preferred_pool(stage))
+
+
+def _is_local(stage: StageSpec) -> bool:
+    """Whether a stage has a bounded query, and uses only the platform's topics and directories of Parquet files."""
+    if stage.lookups or _UNBOUNDED_SQL.search(stage.sql):
+        return False
+    return _kind(stage.source) == "topic" and all(_kind(target) in ("topic", "parquet") for target in stage.targets)
 
 
 def _may_backtrack(sql: str) -> bool:
