@@ -100,7 +100,7 @@ def test_stages_are_inserted_reordered_renamed_bypassed_and_removed(here: Site) 
                 wait_for(lambda: all(item.count for item in seen.values()), "the first records")
                 for way, config in CHANGES * size("STAGE_REWIRINGS", 1):
                     here.write(config)
-                    here.hw("apply").good()
+                    here.hw("apply", "--yes").good()
                     before = len(written)
                     wait_for(lambda way=way: way_of_newest(bootstrap) == way, f"records that have passed {way!r}")
                     wait_for(lambda before=before: all(item.count > before for item in seen.values()), "new records")
@@ -122,11 +122,11 @@ def test_a_chain_is_changed_again_while_a_new_stage_cannot_start(here: Site) -> 
     wait_for(lambda: newest(bootstrap) == 1, "the first record")
     gate = "tasks: {gate: {command: [sleep, '600'], trigger: on-start}}\n"
     here.write(gate + chain("b", "a").replace("a: {from", "a: {depends_on: {gate: succeeded}, from"))
-    here.hw("apply").good()
+    here.hw("apply", "--yes").good()
     client = Client(here.home)
     wait_for(lambda: client.call("GET", "/v1/stages")["stages"]["main/archive"][0]["source"] == "a", "its new source")
     here.write(chain("a"))
-    here.hw("apply").good()
+    here.hw("apply", "--yes").good()
     produce(bootstrap, "raw", [{"n": 2, "via": ""}])
     wait_for(lambda: newest(bootstrap) == 2, "the second record")
     assert [row["n"] for row in values(bootstrap, "archive")] == [1, 2]
