@@ -16,7 +16,7 @@ from functools import lru_cache
 from math import inf
 from pathlib import Path
 
-from headworks.connector_api.registry import SOURCES, driver_plugin_of, parse_with_placeholders
+from headworks.connector_api.registry import LOCAL_ARCHIVE_KINDS, SOURCES, driver_plugin_of, parse_with_placeholders
 from headworks.home import Layout
 from headworks.host import installed_code
 from headworks.host.placeholder_shell import DOORS, joining_command, worker_name
@@ -142,7 +142,8 @@ def _is_local(stage: StageSpec) -> bool:
     """Whether a stage has a bounded query, and uses only the platform's topics and directories of Parquet files."""
     if stage.lookups or _UNBOUNDED_SQL.search(stage.sql):
         return False
-    return _kind(stage.source) == "topic" and all(_kind(target) in ("topic", "parquet") for target in stage.targets)
+    addresses = map(parse_with_placeholders, (stage.source, *stage.targets))
+    return all(address.is_platform_topic or address.kind in LOCAL_ARCHIVE_KINDS for address in addresses)
 
 
 def _may_backtrack(sql: str) -> bool:
