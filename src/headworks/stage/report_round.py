@@ -18,6 +18,7 @@ from headworks.errors import Error, Unavailable
 from headworks.foundation.http_client import read_head, request
 from headworks.host.stage_workers import TICK_THREAD_NAME
 from headworks.model.stage.reports import BYTES_MAX, PATH, StageReceipt, StageReport
+from headworks.native import IS_LINUX
 from headworks.native.connections import connect
 from headworks.native.polling import is_readable
 from headworks.stage.delivery import IDLE_S_MAX
@@ -144,7 +145,8 @@ class ReportRound:
         return self._thread.is_alive() and not member.is_hung
 
     def _run(self) -> None:
-        name_thread(TICK_THREAD_NAME)  # all stages share its CPU time
+        if IS_LINUX:
+            name_thread(TICK_THREAD_NAME)  # all stages share its CPU time
         while True:
             self._changed.clear()
             due_at = min((member.due_at for member in self._members.copy()), default=time.monotonic() + IDLE_S_MAX)
