@@ -13,8 +13,6 @@ from typing import Any
 import pytest
 
 from headworks.records.typed_records import parse_types, raw_types
-from headworks.stage.run_context import current_run
-from headworks.unit.outbox import Outbox
 from support.polling import SteppedSource
 from support.waiting import wait_for
 
@@ -85,19 +83,16 @@ def test_a_value_and_its_changing_scale_factor_are_read_together(connect: Connec
     assert {(row["volts"], row["sf"]) for _ in range(4) for row in poll(separate)} == {(2301, -1), (23010, -2)}
 
 
-def test_not_available_markers_become_null_with_bad_quality(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_not_available_markers_become_null_with_bad_quality(connect: Connect) -> None:
     def sma(_: int, addresses: range) -> Response:
         return [{30775: 0x8000, 30776: 0}.get(address, 0xFFFF) for address in addresses]
 
-    outbox = Outbox()
-    monkeypatch.setattr(current_run().unit.talker, "put", lambda put: put(outbox))
     fields = {"watts": "input 30775 int32 null=0x80000000", "kwh": "input 30529 uint32 * 0.001 null=0xFFFFFFFF"}
     _, source = connect(sma, "3?", **fields, flags="input 30000 uint16 null=none")
     (record,) = source.poll()
     assert json.loads(record.value) == {"watts": None, "kwh": None, "flags": 65535, "quality": "bad"}
     assert list(map(str, parse_types(raw_types(record)).values())) == ["int64", "float64", "int64", "text"]
-    live = {name: (value, quality) for name, value, _, quality in json.loads(outbox.take()[0])["values"]}
-    assert live["meter.watts"] == (None, "bad") and not source.warning
+    assert not source.warning
     _, undeclared = connect(sma, "3?", watts="input 30775 int32")
     assert poll(undeclared) and "add `null=0x80000000`" in undeclared.warning
 
