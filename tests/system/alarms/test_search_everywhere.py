@@ -161,7 +161,9 @@ def test_a_silence_shows_what_it_covers(plant: Site, tab: Tab) -> None:
     assert re.match(r"\S.* already ended this silence", plant.hw("alert", "unsilence", "high-level").good().out)
     assert "the pattern is empty" in plant.hw("alert", "silence", "  ", "--for", "1h").err
     audit = search(tab, "events?show=history", "Filter events", "SILENCE pump-1")
-    expect(audit.get_by_role("list", name="Changes").get_by_role("listitem")).to_have_count(2)
+    expect(audit.get_by_role("list", name="Changes").get_by_role("listitem")).to_have_count(
+        3
+    )  # two silences, and the end of one
     audit = search(tab, "events?show=history", "Filter events", "silence harbour")
     expect(audit).to_contain_text(re.compile(r"alert silence district=Harbour.*from_at=20\S+Z duration_s=3600"))
 
