@@ -1,4 +1,4 @@
-"""What a search sees of an open alert or an episode. Pure. Read first: `model/search.py`."""
+"""The searchable text of an open alert or an episode. Pure. Read first: `model/search.py`."""
 
 from collections.abc import Callable, Mapping
 from typing import Any
