@@ -12,6 +12,7 @@ from headworks.client.find_home import not_running, shown_name
 from headworks.errors import Error, Unavailable
 from headworks.home import Layout
 from headworks.host.processes import running_pid
+from headworks.host.rule_runs import with_rule_runs
 from headworks.names import app_of, instance_of, number_of, run_number, unit_of, without_app
 from headworks.native import IS_LINUX
 from headworks.native.signals import name_of
@@ -94,7 +95,8 @@ def platform(home: Path, reason: str) -> dict[str, Any]:
 def _runs(home: Path) -> list[dict[str, Any]] | None:
     try:
         with connect_to_boot(home, timeout_s=5.0) as boot:
-            return [run for run in boot.call("list")["runs"] if run["run"][0] != "@" and run.get("kind") != "system"]
+            runs = with_rule_runs(home, boot.call("list")["runs"])
+            return [run for run in runs if run["run"][0] != "@" and run.get("kind") != "system"]
     except Error:
         return None
 

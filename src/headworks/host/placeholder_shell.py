@@ -21,7 +21,7 @@ import os
 import time
 from collections.abc import Mapping, MutableMapping, Sequence
 
-from headworks.host.stage_workers import RESTARTS_VARIABLE, WORKER_ARGUMENT
+from headworks.host.stage_workers import RESTARTS_VARIABLE, RULES_VARIABLE, WORKER_ARGUMENT
 
 CRASHES_MAX, CRASHES_S = 4, 600.0  # after so many crashes of the worker in this time, the stages are separated
 CRASHES_VARIABLE = "HEADWORKS_WORKER_CRASHES"  # their monotonic times
@@ -32,7 +32,7 @@ DOOR_WAIT_S = 300  # for the lock; hundreds of shells may be waiting on an overl
 DOORS = "doors"  # their parent, in the directory of the workers
 RUN_VARIABLES = (
     "HEADWORKS_UNIT", "HEADWORKS_INSTANCE", "HEADWORKS_RUN", "HEADWORKS_TOKEN", "HEADWORKS_STAGE", RESTARTS_VARIABLE,
-    "NOTIFY_SOCKET",
+    RULES_VARIABLE, "NOTIFY_SOCKET",
 )  # fmt: skip
 UNUSED_VARIABLES = (
     CRASHES_VARIABLE, "WATCHDOG_USEC", "LISTEN_FDS", "LISTEN_FDNAMES", "LISTEN_PID", "PORT", "FENCE_TOKEN",

@@ -12,6 +12,7 @@ from headworks.native.processes import PAGE_BYTES, TICKS_PER_S, arguments, stat,
 DIRECTORY_VARIABLE = "HEADWORKS_WORKERS"  # the directory with their sockets; only for stages that may share one
 POOL_VARIABLE = "HEADWORKS_WORKER_POOL"  # separates stages that could otherwise share a worker
 RULES_POOL = "rules"
+RULES_VARIABLE = "HEADWORKS_RULES"  # for a rule, the name of its stage; for that stage, see `rule_runs.py`
 RESTARTS_VARIABLE = "HEADWORKS_WORKER_RESTARTS"  # `+N` after the run has outlived N workers
 WATCHDOG_VARIABLE = "HEADWORKS_STAGE_WATCHDOG"  # set unless the heartbeats are left to the stage's own program
 WATCHDOG_S = 30.0

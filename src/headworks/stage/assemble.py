@@ -17,9 +17,9 @@ from headworks.errors import Refused
 from headworks.foundation.installer import install_command
 from headworks.model.records.field_types import FieldTypes
 from headworks.model.signals.device_values import stage_zone
-from headworks.model.stage.specs import Address, StageSpec, group_of
+from headworks.model.stage.specs import STAGE_VARIABLE, Address, StageSpec, group_of, stage_in
 from headworks.names import split_app
-from headworks.records.sql.statements import state_references
+from headworks.records.sql.statements import stage_query_problem, state_references
 from headworks.records.typed_records import NO_TYPES
 from headworks.stage import incidents
 from headworks.stage.capture.change_relay import ChangeRelay
@@ -38,7 +38,7 @@ from headworks.stage.releases.tracker import ReleaseTracker
 from headworks.stage.route import Route
 from headworks.stage.run_context import current_run
 from headworks.stage.tick.reader import TickReader
-from headworks.stage.tick.ticks import PLATFORM_CLUSTER, Ticks
+from headworks.stage.tick.ticks import Ticks
 from headworks.stage.transforms.decoding import RecordDecoder, target_types
 from headworks.stage.transforms.state_store import StateStore
 from headworks.stage.transforms.stateful import StatefulDelivery, StatefulSql
@@ -62,6 +62,20 @@ lazy from headworks.stage.windowing.window_delivery import WindowDelivery
 
 UPLINK_CODEC = "gzip"  # the only one that all Kafka clients read without an additional library
 REQUEST_TIMEOUT_S = 5.0  # request timeout; the delivery then reports why it is waiting, and retries
+
+
+def settings() -> StageSpec:
+    """Read and validate the stage's spec from its environment."""
+    text = variable(STAGE_VARIABLE)
+    os.environ.pop(STAGE_VARIABLE, None)  # programs and plugins do not get its credentials
+    if not text:
+        raise Refused(
+            "cannot run a stage outside a platform", hint="declare it under `stages:`; see `hw explain stages`"
+        )
+    spec = stage_in({STAGE_VARIABLE: text})
+    if spec.sql and (problem := stage_query_problem(spec.sql, spec.lookups)):  # its file has changed
+        raise Refused(f"cannot use the query: {problem[0]}", hint="fix the query; no records are consumed until then")
+    return spec
 
 
 def deliveries_of(spec: StageSpec, number: int, stopping: threading.Event) -> list[Delivery]:
@@ -90,15 +104,15 @@ def deliveries_of(spec: StageSpec, number: int, stopping: threading.Event) -> li
 
 def _connect_to_tick(delivery: Delivery, ends: Ends, route: Route, ticks: Ticks) -> None:
     """Let a delivery share the fetch of its worker, and take turns unless its steps wait by design."""
-    spec, source, is_rule = route.spec, ends.source, route.spec.rule is not None
+    spec, source = route.spec, ends.source
     delivery.may_share_commit = route.target.is_platform_topic
     waits = bool(spec.window_s or spec.lookups or ends.every_s) or delivery.reads_ahead
-    delivery.may_take_turns = (delivery.may_share_commit or is_rule) and not waits
+    delivery.may_take_turns = delivery.may_share_commit and not waits
     if isinstance(delivery, LiveSourceDelivery) and delivery.may_take_turns:
-        delivery.offer_turns(ticks.current(PLATFORM_CLUSTER, partial(route.client, route.target)))
+        delivery.offer_turns(ticks.current(partial(route.client, route.target)))
     if not isinstance(source, TopicSource) or ends.every_s:
         return
-    if is_rule or (route.source.is_platform_topic and not source.prefetches):
+    if route.source.is_platform_topic and not source.prefetches:
         delivery.reader = TickReader(ticks, route, holds_s=spec.window_s or ends.target.delay_s)
         source.share_fetches(delivery.reader)
 

@@ -88,7 +88,6 @@ class Progress:
 class Delivery:
     """One thread at a time runs it. `name` is the target's display name."""
 
-    shares_reports = False  # its counts reach the platform in a report for several deliveries
     reads_ahead = False  # its reads wait for later records
 
     def __init__(self, name: str, ends: Ends, transform: Transform) -> None:
@@ -143,11 +142,6 @@ class Delivery:
     def alarms(self) -> Alarms | None:
         """The alarms of an alert rule, once they are known."""
         return None
-
-    @property
-    def announces_news(self) -> bool:
-        """Whether it calls `on_active` before it has anything new to report."""
-        return self.is_idle
 
     def run(self, stopping: threading.Event) -> None:
         """Run `life` in the calling thread alone."""
@@ -583,12 +577,9 @@ class Delivery:
     @property
     def tick(self) -> Tick | None:
         """The tick that could run its next step."""
-        if not self.may_take_turns or self.progress.problem or not self._is_useful_in_tick():
+        if not self.may_take_turns or self.progress.problem or not self.can_share_commit:
             return None
         return self._input_tick()
-
-    def _is_useful_in_tick(self) -> bool:
-        return self.can_share_commit
 
     def _input_tick(self) -> Tick | None:
         return self.reader.tick if self.reader is not None else None
@@ -674,7 +665,7 @@ class Delivery:
 
     def _report(self, error: Error, failures: int) -> None:
         """Log an error unless it is a repeat, and update the backlog."""
-        problem = str(self._storing_node.named_in(error))
+        problem = self._problem_of(error)
         if problem != self.progress.problem:
             level = logging.WARNING if isinstance(error, Unavailable) else logging.ERROR
             log.log(level, "%s: %s; retrying", self.name, problem)
@@ -685,6 +676,9 @@ class Delivery:
             waiting = self._source.backlog(self._target.written or self._source.resume({}))
         self._update_progress(problem=problem, waiting=waiting)
         self._report_loss()
+
+    def _problem_of(self, error: Error) -> str:
+        return str(self._storing_node.named_in(error))
 
     def _report_loss(self) -> None:
         if (lost := self._source.lost) > self.progress.lost:

@@ -1,9 +1,8 @@
 """One thread reports for all stages of a process, once a second, in one request on a connection that stays open.
 
-The thread sleeps while all stages are idle. Read next: `running.py` for the contents, and `model/stage/reports.py`.
+The thread sleeps while all stages are idle. Read next: `reporter.py` for the contents, and `model/stage/reports.py`.
 """
 
-import socket
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -15,15 +14,12 @@ from typing import Protocol
 import msgspec
 
 from headworks.errors import Error, Unavailable
-from headworks.foundation.http_client import read_head, request
 from headworks.host.stage_workers import TICK_THREAD_NAME
 from headworks.model.stage.reports import BYTES_MAX, PATH, StageReceipt, StageReport
 from headworks.native import IS_LINUX
-from headworks.native.connections import connect
-from headworks.native.polling import is_readable
 from headworks.stage.delivery import IDLE_S_MAX
 from headworks.stage.pollable_event import PollableEvent
-from headworks.stage.signals.feed import TIMEOUT_S
+from headworks.stage.report_connection import ReportConnection
 from headworks.stage.tick.slots import next_slot
 from headworks.stage.worker_threads import name_thread
 from headworks.unit.calls import Endpoint
@@ -124,7 +120,7 @@ class ReportRound:
     def __init__(self) -> None:
         self._members = set[ReportingStage]()
         self._changed = threading.Event()
-        self._connection: socket.socket | None = None
+        self._connection: ReportConnection | None = None
         self._thread = threading.Thread(target=self._run, name="reports", daemon=True)
         self._thread.start()
 
@@ -183,30 +179,10 @@ class ReportRound:
 
     def _post(self, endpoint: Endpoint, reports: Sequence[StageReport]) -> list[StageReceipt] | None:
         """None if the request is rejected. Raises OSError or Unavailable."""
-        message = request("POST", PATH, msgspec.msgpack.encode(reports), endpoint.token, {"Connection": "keep-alive"})
-        if self._connection is not None and is_readable(self._connection, 0):  # the platform has closed it
-            self._disconnect()
+        self._connection = self._connection or ReportConnection(endpoint.path)
         try:
-            if self._connection is None:
-                self._connection = connect(endpoint.path, TIMEOUT_S)
-            return _exchange(self._connection, message)
-        except OSError, Unavailable:
-            self._disconnect()
+            return _decode_receipts(self._connection.post(PATH, msgspec.msgpack.encode(reports), endpoint.token))
+        except Unavailable:
             raise
-
-    def _disconnect(self) -> None:
-        if self._connection is not None:
-            self._connection.close()
-            self._connection = None
-
-
-def _exchange(connection: socket.socket, message: bytes) -> list[StageReceipt] | None:
-    connection.settimeout(TIMEOUT_S)
-    connection.sendall(message)
-    with connection.makefile("rb") as response:
-        status, fields = read_head(response)
-        try:
-            body = response.read(int(fields[b"content-length"]))
-            return _decode_receipts(body) if status < 400 else None
-        except KeyError, ValueError, msgspec.DecodeError:
-            raise Unavailable(f"cannot parse the platform's response (HTTP {status})") from None
+        except Error:
+            return None

@@ -31,7 +31,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from headworks.host.placeholder_shell import DOOR_VARIABLE
-from headworks.host.stage_workers import DIRECTORY_VARIABLE, POOL_VARIABLE, RULES_POOL, THREAD_NAME
+from headworks.host.stage_workers import DIRECTORY_VARIABLE, THREAD_NAME
 from headworks.native.limits import open_files_limits, set_open_files_limit
 from headworks.native.polling import is_hung_up, ready
 from headworks.native.timed_waits import use_monotonic_waits
@@ -48,7 +48,7 @@ from headworks.unit import Unit
 from headworks.unit.calls import run_variables
 from headworks.unit.channel import EXIT_FLUSH_S
 
-STAGES_MAX, RULES_MAX = 40, 200
+STAGES_MAX = 40
 OPEN_FILES_MAX = 512  # with more, it accepts no further stage: drivers that use select(2) fail above 1,023
 PASSED_FILES_MAX = 253  # the limit of Linux for one message
 HANG_S, TURN_S = 30, 5  # the main loop may be delayed for so long, and turns at least so often
@@ -212,8 +212,6 @@ class Worker:
 
     def _has_room(self) -> bool:
         stages, open_files = sum(stage.has_room for stage in self._stages), len(os.listdir("/proc/self/fd"))
-        if os.environ.get(POOL_VARIABLE) == RULES_POOL:  # they share their fetches, and use no drivers
-            return stages < RULES_MAX and open_files < open_files_limits()[0] // 2
         return stages < STAGES_MAX and open_files < OPEN_FILES_MAX
 
     def _remove(self, stage: HostedStage) -> None:

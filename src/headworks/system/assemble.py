@@ -52,6 +52,7 @@ from headworks.system.runs.data_directories import DataDirectories
 from headworks.system.runs.effects import EffectRunner
 from headworks.system.runs.log_subscriptions import LogSubscriptions
 from headworks.system.runs.probe_schedule import Probes
+from headworks.system.runs.rule_stages import RuleStages
 from headworks.system.runs.smoke_tests import SmokeTests
 from headworks.system.runs.source_checks import SourceChecks
 from headworks.system.runs.spawn_request import Installation, installation_of
@@ -94,8 +95,15 @@ async def assemble(home: Path, closing: AsyncExitStack) -> SystemContext:
     boot_connection.plans = RuntimePlans(home)
     closing.callback(boot_connection.plans.close)
     broker = Broker(str(home), controller, boot_connection)
+    rule_stages = RuleStages(str(home), boot_connection, controller, clock)
     controller.effects = EffectRunner(
-        installation, boot_connection, log_subscriptions, clock, controller, check_broker_port=broker.check_port
+        installation,
+        boot_connection,
+        log_subscriptions,
+        clock,
+        controller,
+        rule_stages=rule_stages,
+        check_broker_port=broker.check_port,
     )
     closing.callback(lambda: release_subtree(str(home)) if controller.state.shutting_down else None)
     unit_data = UnitData(home, installation.token, controller, clock, store)
@@ -117,6 +125,7 @@ async def assemble(home: Path, closing: AsyncExitStack) -> SystemContext:
         clock.now().wall,
         unit_data,
         installation,
+        rule_stages,
         broker,
         DeclaredTopics(home, controller, broker),
         api_sockets,

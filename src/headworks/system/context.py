@@ -17,6 +17,7 @@ from headworks.system.processes.sql_endpoint import SqlEndpoint
 from headworks.system.proxy.reconciler import ProxyReconciler
 from headworks.system.requests.new_config import StartupConfig
 from headworks.system.runs.log_subscriptions import LogSubscriptions
+from headworks.system.runs.rule_stages import RuleStages
 from headworks.system.runs.spawn_request import Installation
 from headworks.system.runs.usage_meter import Meter
 from headworks.system.startup.version_trial import OwnVersion
@@ -39,6 +40,7 @@ class SystemContext(Struct, frozen=True):
     started_at: float
     unit_data: UnitData
     installation: Installation
+    rule_stages: RuleStages
     broker: Broker
     topics: DeclaredTopics
     api_sockets: ApiSockets

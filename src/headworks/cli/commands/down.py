@@ -20,6 +20,7 @@ from headworks.exit_codes import Exit
 from headworks.foundation.durations import span
 from headworks.foundation.sizes import pluralize
 from headworks.home import Layout
+from headworks.host.rule_runs import with_rule_runs
 from headworks.names import short, unit_of
 from headworks.native import signals
 from headworks.native.processes import wait_for_exit
@@ -127,9 +128,9 @@ def _follow(cli: CliContext, timeout_s: float | None, started: float) -> tuple[i
     """
     # boot responds only after it has told all runs to stop
     with connect_to_boot(cli.home, timeout_s=timeout_s or TIMEOUT_S_MAX) as boot:
-        runs = [run for run in boot.call("list")["runs"] if not run["run"].startswith("@")]  # only units
-        active = {run["run"] for run in runs if not run.get("ended")}
-        count = len(active)
+        runs = [run for run in boot.call("list")["runs"] if not run.get("ended")]
+        active = {run["run"] for run in runs if not run["run"].startswith("@")}  # only units
+        count = sum(not run["run"].startswith("@") for run in with_rule_runs(cli.home, runs))
         unclean = []
         with suppress(Unavailable):  # boot exited during the request
             boot.call("subscribe", after=0)

@@ -355,8 +355,14 @@ def _check_former_names(stages: Sequence[tuple[Declared, UnitSpec, StageSpec]]) 
 
 
 def with_wiring(units: Mapping[str, UnitSpec]) -> dict[str, UnitSpec]:
-    """The stages that read a topic, each with the wiring of its chain."""
-    stages = {name: (unit, unit.stage) for name, unit in units.items() if unit.stage and is_topic(unit.stage.source)}
+    """The stages that read a topic, each with the wiring of its chain. A rule is in one only if it feeds a stage."""
+    readers = {name: (unit, unit.stage) for name, unit in units.items() if unit.stage and is_topic(unit.stage.source)}
+    sources = {stage.source for _, stage in readers.values()}
+    stages = {
+        name: (unit, stage)
+        for name, (unit, stage) in readers.items()
+        if stage.rule is None or not sources.isdisjoint(stage.target_topics)
+    }
     chains = list[tuple[set[str], dict[str, str]]]()  # each with its topics and other targets
     for unit, stage in stages.values():
         targets = [parse_with_placeholders(target) for target in stage.targets]

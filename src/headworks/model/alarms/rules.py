@@ -107,7 +107,7 @@ class Violation(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
 
 class RuleProgress(msgspec.Struct, frozen=True, array_like=True):
-    """One rule's part of the report that the rules of a topic share. `token` authenticates its run."""
+    """One rule's part of the report that the rules of 0.6.0 share. `token` authenticates its run."""
 
     token: str
     evaluated_s: float  # see `TargetState`

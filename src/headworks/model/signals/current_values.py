@@ -31,13 +31,23 @@ class KnownDevice(msgspec.Struct, frozen=True, array_like=True, gc=False):
     is_overdue: bool = False
 
 
+class FormerAlarms(msgspec.Struct, frozen=True):
+    """The alarms of a rule under its former names.
+
+    `inherited` are the open ones. `reported_until` has the Unix time at which the last violation ended, by key.
+    """
+
+    inherited: frozenset[str] = frozenset()
+    reported_until: dict[str, float] = {}
+
+
 class RuleStart(msgspec.Struct, frozen=True):
     """Response of GET /v1/self/alarms/current, in MessagePack.
 
     `records` are those of the rule's own topic, oldest first, and `devices` include those of the topics that it is
-    derived from. `retired_at` has the Unix time up to which the records of a key do not count. `inherited` are the
-    open alarms of the rule under its former name, and `reported_until` has the Unix time at which the last of its
-    violations under such a name ended, by key. `unconfirmed` are the devices that are stale or disconnected.
+    derived from. `retired_at` has the Unix time up to which the records of a key do not count. `unconfirmed` are the
+    devices that are stale or disconnected. `former` is keyed by the names of the topic's rules, and `of_rule` copies
+    one entry into `inherited` and `reported_until`.
     """
 
     origin: Origin = "recent"
@@ -48,3 +58,9 @@ class RuleStart(msgspec.Struct, frozen=True):
     is_settled: bool = True  # False while a source has yet to restore the records that a crash has cost
     reported_until: dict[str, float] = {}
     unconfirmed: frozenset[str] = frozenset()
+    former: dict[str, FormerAlarms] = {}
+
+    def of_rule(self, name: str) -> RuleStart:
+        """With the former alarms of one rule."""
+        former = self.former.get(name, FormerAlarms())
+        return msgspec.structs.replace(self, inherited=former.inherited, reported_until=former.reported_until)

@@ -296,6 +296,11 @@ def target_of_group(group: str) -> str:
     return group.partition(_TO)[2]
 
 
+def is_group_of_rule(group: str) -> bool:
+    """Whether a group is named like that of an alert rule, such as `main.alert-hot.to.alerts.hot`."""
+    return stage_of_group(group).partition(".")[2].startswith("alert-") and target_of_group(group).startswith("alerts.")
+
+
 def units_of_group(group: str) -> tuple[str, ...]:
     """The possible full names of the unit after which a consumer group is named."""
     name = group.partition(_TO)[0]

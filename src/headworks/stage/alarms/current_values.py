@@ -6,16 +6,15 @@ second, so the newest records are read too. Those of a derived topic are only th
 Read next: `AlertRule.judge_current`, and `signals/current_values.py` for the other side.
 """
 
-import threading
 import time
-from collections.abc import Hashable, Sequence
+from collections.abc import Sequence
 from hashlib import blake2b
 from math import inf
 from typing import NamedTuple
-from weakref import WeakValueDictionary
 
 import msgspec
 
+from headworks.foundation.http_client import with_query
 from headworks.foundation.sizes import first_few
 from headworks.model.alarms.rules import RuleSpec
 from headworks.model.signals.current_values import PATH, KnownDevice, RuleStart
@@ -62,37 +61,30 @@ class CurrentValues(NamedTuple):
 
 
 class TopicTail:
-    """The rules of a topic often start together, and then read its end only once.
-
-    With `by`, the records of each subject are kept apart, as if they had different keys.
-    """
+    """The end of a topic. With `by`, the records of each subject are kept apart, as if they had different keys."""
 
     def __init__(self, by: str = "") -> None:
         self.by = Evaluator(RuleSpec("", by=by)) if by else None
-        self._lock = threading.Lock()
-        self._newest = NewestRecords()
-        self._offsets: dict[int, int] = {}
         self.is_truncated = False
 
     def read(self, client: KafkaClient, topic: str, *, is_recent: bool) -> dict[tuple[bytes, int], Record]:
         """The newest records by key and shape, as of now."""
-        with self._lock:
-            ends = edge_offsets(client, topic, END)
-            if self._offsets.keys() != ends.keys():
-                starts = edge_offsets(client, topic, int((time.time() - HISTORY_S) * 1000) if is_recent else START)
-                count = (RECENT_OFFSETS_MAX if is_recent else OFFSETS_MAX) // len(ends)
-                self._offsets = {number: max(start, ends[number] - count) for number, start in starts.items()}
-                self.is_truncated = self._offsets != starts
-            for batch in batches_between(client, topic, dict(self._offsets), ends):
-                records = [record for record in batch.records if record.offset >= self._offsets[batch.partition]]
-                if markers := marker_indexes(records):
-                    self._newest.records.clear()
-                    records = records[max(markers) + 1 :]
-                self._newest.add(_with_subjects(records, self.by.subjects(records)) if self.by else records)
-                self._offsets[batch.partition] = batch.following
-            if self.by is None:
-                return dict(self._newest.records)
-            return {identity: _without_subject(record) for identity, record in self._newest.records.items()}
+        ends = edge_offsets(client, topic, END)
+        starts = edge_offsets(client, topic, int((time.time() - HISTORY_S) * 1000) if is_recent else START)
+        count = (RECENT_OFFSETS_MAX if is_recent else OFFSETS_MAX) // len(ends)
+        offsets = {number: max(start, ends[number] - count) for number, start in starts.items()}
+        self.is_truncated = offsets != starts
+        newest = NewestRecords()
+        for batch in batches_between(client, topic, dict(offsets), ends):
+            records = [record for record in batch.records if record.offset >= offsets[batch.partition]]
+            if markers := marker_indexes(records):
+                newest.records.clear()
+                records = records[max(markers) + 1 :]
+            newest.add(_with_subjects(records, self.by.subjects(records)) if self.by else records)
+            offsets[batch.partition] = batch.following
+        if self.by is None:
+            return newest.records
+        return {identity: _without_subject(record) for identity, record in newest.records.items()}
 
 
 def _with_subjects(records: Sequence[Record], subjects: Sequence[bytes]) -> list[Record]:
@@ -104,23 +96,14 @@ def _without_subject(record: Record) -> Record:
     return record._replace(key=(record.key or b"")[DIGEST_BYTES:] or None)
 
 
-_tails = WeakValueDictionary[Hashable, TopicTail]()
-_tails_lock = threading.Lock()
-
-
-def tail_of(identity: Hashable, by: str) -> TopicTail:
-    """The tail of a topic, which lasts as long as a rule refers to it."""
-    with _tails_lock:
-        return _tails.setdefault((identity, by), TopicTail(by))
-
-
-def fetch_rule_start(*, with_devices: bool = True) -> RuleStart:
-    """Ask the system process. Raises Error or OSError if it is unavailable."""
+def fetch_rule_start(key_pattern: str, *, with_devices: bool = True) -> RuleStart:
+    """Ask the system process about the keys that match, or all. Raises Error or OSError if it is unavailable."""
     endpoint = Endpoint()
     if not endpoint.path:
         return RuleStart()
-    path, timeout_s = (PATH, TIMEOUT_S) if with_devices else (f"{PATH}?devices=0", BRIEF_TIMEOUT_S)
-    return msgspec.msgpack.decode(call_once(endpoint, "GET", path, b"", timeout_s), type=RuleStart)
+    target = with_query(PATH, {"key": key_pattern, "devices": int(with_devices)})
+    response = call_once(endpoint, "GET", target, b"", TIMEOUT_S if with_devices else BRIEF_TIMEOUT_S)
+    return msgspec.msgpack.decode(response, type=RuleStart)
 
 
 def current_values(start: RuleStart, tail: TopicTail, client: KafkaClient, topic: str) -> CurrentValues:

@@ -1,22 +1,25 @@
-"""The delivery of an alert rule. It runs the rule's clock, and fires its timers once the rule has caught up.
+"""The delivery of one alert rule. It runs the rule's clock, and fires its timers once the rule has caught up.
 
-In a tick, the rule skips the frames that change no stored state, without a turn. The position after such records,
-skipped or not, is deferred for a few seconds. After a kill the rule reads them again, and again they change nothing.
+Its lane offers it the records, and commits its turns. A frame that changes no stored state is skipped without a turn.
+The position after such records, skipped or not, is deferred for a few seconds. After a kill the rule reads them again,
+and again they change nothing.
 
-Read next: `alert_rule.py`, `shared_reports.py`, `stage/tick/`.
+Read next: `alert_rule.py`, `lane.py`.
 """
 
 import dataclasses
 import time
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from fnmatch import fnmatchcase
+from functools import partial
 from math import inf
 from typing import cast
 
 from msgspec.structs import replace
 
 from headworks.errors import Conflict, Error, Refused
-from headworks.model.alarms.rules import Alarms, RuleProgress
+from headworks.model.alarms.rules import Alarms
+from headworks.model.signals.current_values import RuleStart
 from headworks.model.stage.positions import Position
 from headworks.model.stage.record_counts import RecordCounts
 from headworks.records.frames import Frame
@@ -24,32 +27,28 @@ from headworks.stage.alarms.alarm_reports import AlarmReports
 from headworks.stage.alarms.alert_rule import BATCH_RECORDS_MIN, AlertRule
 from headworks.stage.alarms.current_values import HISTORY_S, CurrentValues, TopicTail, current_values, fetch_rule_start
 from headworks.stage.alarms.device_history import DeviceHistory
-from headworks.stage.alarms.key_patterns import KeyPatterns, patterns_of
-from headworks.stage.alarms.rule_source import RuleSource
-from headworks.stage.alarms.shared_reports import shared_reports
-from headworks.stage.alarms.shared_start import SharedStart
-from headworks.stage.delivery import READ_S
+from headworks.stage.alarms.rule_source import RuleSource, Shared
 from headworks.stage.interface import Batch, Ends
+from headworks.stage.kafka.partition_merge import PartitionMerge
 from headworks.stage.kafka.topics import OffsetPositions
 from headworks.stage.route import Route
 from headworks.stage.signals.device_time import arrival_ms_of
 from headworks.stage.source_spans import fetch_sources
-from headworks.stage.tick.reader import NEAR_OFFSETS_MAX
 from headworks.stage.tick.slots import next_slot
+from headworks.stage.transforms.lookahead import WAIT_S_MIN
 from headworks.stage.transforms.state_store import Checkpoint
 from headworks.stage.transforms.stateful import StatefulDelivery
 from headworks.stage.transforms.transform import Result
 from headworks.streams.client.group_offsets import offsets_at
-from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
+from headworks.streams.client.interface import START, KafkaClient, TopicPartition
 from headworks.streams.client.offset_ranges import fetch_retained
+from headworks.streams.client.transactions import PreparedCommit
 from headworks.streams.log.record_batch import Record
-from headworks.unit.calls import variable
 
 SLOW_OFFSETS_MAX = 1000  # of each partition, which are searched for the recent records of slow clocks
 CHECK_S = 1.0
 CALM_CHECK_S = 5.0  # of a rule without `for`, while its alarms do not change
-EVIDENCE_STEP_S = 5.0  # between the signs of life of a rule without timers, each with a check of its topic
-IDLE_CHECK_INTERVALS = 10  # of the shared reports between its checks, which store the timestamps of its keys
+IDLE_CHECK_INTERVALS = 10  # of commits between the checks of a rule without timers, which store the times of its keys
 TIME_FRACTION = 0.05  # a rule with many keys is checked less often
 STEP_S_MAX = 5.0  # a longer step was a pause of the process, and probably of the senders too
 
@@ -68,70 +67,90 @@ def offsets_of_arrival(client: KafkaClient, topic: str, since_ms: int) -> dict[T
 
 
 class RuleDelivery(StatefulDelivery):
-    """Writes the transitions of a rule to its topic."""
+    """Writes the transitions of a rule to its topic. One lane at a time runs it.
 
-    shares_reports = True
+    After `take_turn`, a rule that `is_in_turn` needs the outcome of its `commit` in `confirm_turn`, then the dispatch
+    of its `reports` if it `has_checked`, and then `end_turn`.
+    """
 
     def __init__(self, name: str, ends: Ends, rule: AlertRule, route: Route) -> None:
+        assert route.spec.rule is not None
+        self.route, self.spec = route, route.spec.rule
         self._topic_source = cast(RuleSource, ends.source)
         super().__init__(name, ends._replace(may_idle=False), rule, route=route, store=rule.store)
+        self.may_share_commit = True
+        self.is_in_turn = False
+        self.commit: PreparedCommit | None = None
+        self.reports = AlarmReports(rule)
+        self.known_partitions = 0  # see `merge_of`
         self._rule, self._ticked_at = rule, 0.0
         self._check_at = self._idle_check_at = 0.0
         self._calm_until = 0.0  # which postpones `_check_at`
+        self._read_at = 0.0
         self._awaited: tuple[dict[int, int], float, float] | None = None  # the end offsets and clocks of one moment
-        self._reports = AlarmReports(rule)
         self._alarms: Alarms | None = None
         self._has_read_backlog = False
-        self._has_caught_up: bool | None = None  # at the check of this step, if it has one
-        self._token = variable("HEADWORKS_TOKEN")
+        self._has_caught_up: bool | None = None  # at the check of this turn, if it has one
+        self._applied_retirements = set[str]()  # as of that check
         self._deferred = dict[int, Position]()
         self._deferred_counts = RecordCounts()
-        self._commit_at = inf  # of the deferred positions
+        self._commit_s = 0.0  # for which positions are deferred
+        self._commit_at = inf
         self._current: CurrentValues | None = None  # until the rule has caught up with them
-        self._start: SharedStart | None = None  # while the rule is starting
-        self._patterns = KeyPatterns()
-        self._key_pattern = route.spec.rule.key if route.spec.rule else ""
-        self._by = route.spec.rule.by if route.spec.rule else ""
+        self._shared: Shared
 
     @property
     def alarms(self) -> Alarms | None:
         """`undecided` must be as recent as `warning`, or the next report would repeat the warning's alert."""
         return self._alarms and replace(self._alarms, undecided=self._rule.undecided)
 
-    @property
-    def announces_news(self) -> bool:
-        return self.is_idle or bool(self._calm_until)
+    # --- opening and closing
 
-    def _end_calm(self) -> None:
-        if self._calm_until:
-            self._calm_until = 0.0
-            self.on_active()
+    def attach(self, shared: Shared) -> None:
+        """Move to a lane."""
+        self._shared = shared
+        self._topic_source.attach(shared)
+        shared.lend_connection(self.target_client)
+        if self.spec.key:
+            shared.patterns.add(self.spec.key)
 
-    def _finish(self, *, is_open: bool) -> None:
-        if self._deferred:
-            with suppress(Error):
-                self._commit([], {})
-        super()._finish(is_open=is_open)
+    def open(self) -> None:
+        """Fence the rule's previous run, and load its position and state."""
+        self._open()
+        self._topic_source.offered = dict(self._positions)
+        self.due_at = 0.0
+
+    def suspend(self, error: Error, failures: int) -> None:
+        """Report an error, and drop whatever is not committed."""
+        self._abandon_turn()
+        self._busy_since = None
+        self._report(error, failures)
+        self._close(will_retry=True)
+
+    def _problem_of(self, error: Error) -> str:
+        return self._shared.once(("problem", str(error)), partial(super()._problem_of, error))
+
+    def close(self) -> None:
+        """End the delivery."""
+        self._close()
 
     def _close(self, *, will_retry: bool = False) -> None:
-        shared_reports.forget(self._token)
-        self._end_calm()
+        self.is_in_turn = self.is_idle = False
+        self.commit = self._current = None
+        self._calm_until = 0.0
         self._take_deferred()
-        self._release_current()
         super()._close(will_retry=will_retry)
 
     def _resume(self, known: Mapping[int, Position]) -> None:
         super()._resume(known or self._skip_history())
         self._rule.restore()
         self._rule.held.history = DeviceHistory(fetch_sources, self._recall)
-        self._patterns = patterns_of(self._topic_source.topic_id)
-        self._release_current()
-        if self._rule.is_starting:
-            self._start = self._new_start()
-        with suppress(Error, OSError):  # a rule must work without the system process
-            start = self._start.before_backlog() if self._start else fetch_rule_start(with_devices=False)
-            self._rule.begin_backlog(start)
         self._ticked_at, self._awaited = time.monotonic(), None
+
+    def _create_merge(self, known_partitions: int) -> PartitionMerge | None:
+        """The lane merges the partitions for all of its rules."""
+        self.known_partitions = known_partitions
+        return None
 
     def _reset_state(self, checkpoint: Checkpoint) -> None:
         if not checkpoint.kind.startswith("rule "):  # of an ordinary stage that had this name
@@ -141,97 +160,142 @@ class RuleDelivery(StatefulDelivery):
     def _skip_history(self) -> Mapping[int, Position]:
         """A new rule begins slightly in the past, so that it misses no record that arrives while it starts."""
         positions, client = self._source.resume({}), self._topic_target.client
-        recent = offsets_of_arrival(client, self._source.name, int((time.time() - HISTORY_S) * 1000))
+        since_ms = int((time.time() - HISTORY_S) * 1000)
+        recent = self._shared.once(
+            ("recent", *positions), partial(offsets_of_arrival, client, self._source.name, since_ms)
+        )
         if (self._source.name, 0) not in client.committed(self._route.source_group):  # else an operator has chosen
             positions = {n: at._replace(offset=recent[self._source.name, n]) for n, at in positions.items()}
         self._target.write([], positions)
         return positions
 
-    # --- waiting
+    @property
+    def needs_current_values(self) -> bool:
+        """Whether the rule is new or has changed, and has not got them yet."""
+        return self._rule.is_starting and self._current is None
+
+    def begin_backlog(self, start: RuleStart) -> None:
+        """See `AlertRule.begin_backlog`."""
+        self._rule.begin_backlog(start.of_rule(self.spec.name))
+
+    def take_current_values(self, current: CurrentValues, start: RuleStart) -> None:
+        """Judge them once the rule has read the records that the topic has now."""
+        unread = tuple(key for key in current.unread if fnmatchcase(key, self.spec.key or "*"))
+        self._current = current._replace(inherited=start.of_rule(self.spec.name).inherited, unread=unread)
+        self._awaited = None
+        self._check_at = self.due_at = 0.0
+
+    # --- reading
+
+    @property
+    def offered(self) -> Mapping[int, Position]:
+        """The positions from which its lane must read."""
+        return self._topic_source.offered
+
+    @property
+    def is_by_key(self) -> bool:
+        """Whether only the records of each key need an order."""
+        return not self.spec.by or len(self.offered) == 1
+
+    @property
+    def kind(self) -> object:
+        """Equal for rules that read the same partitions of the same topic in the same order."""
+        return tuple((number, at.note) for number, at in self.offered.items()), self.is_by_key
+
+    def offer(self, batches: Sequence[Batch]) -> None:
+        """Take the lane's next records."""
+        self._topic_source.offer(batches)
+        self.due_at = 0.0
+
+    def _read_source(self, wait_s: float) -> list[Batch]:
+        if not self._is_resumed:  # it drains its former topic by itself
+            return super()._read_source(wait_s)
+        batches, self._read_at = list[Batch](), time.monotonic()
+        while (more := super()._read_source(0.0)) or self._topic_source.unread:
+            batches += more
+        return batches
+
+    # --- turns
+
+    def take_turn(self, commit_s: float) -> None:
+        """Skip what can be skipped, and begin a turn if anything else is left or due."""
+        self._commit_s = commit_s
+        now = self._advance_clock()
+        unread = self._topic_source.unread
+        while unread and self._skip_batch(unread[0]):
+            unread.popleft()
+        if self._deferred and self.route.stopping.is_set():
+            self._commit_at = 0.0
+        self._plan_due(now)
+        if unread or now >= self.due_at:
+            self.commit = self.begin_turn()
+            self.is_in_turn = True
+
+    def begin_turn(self) -> PreparedCommit | None:
+        """In an external cluster, each rule commits by itself."""
+        if self.can_share_commit:
+            return super().begin_turn()
+        self._turn = self._read(0.0)
+        self._deliver_input(self._turn)
+        return None
+
+    def confirm_turn(self, error: Exception | None) -> None:
+        self.commit = None
+        super().confirm_turn(error)
+        if self._has_caught_up:  # until then, older records may bring a retired key back
+            self._has_read_backlog = True
+            self._rule.end_backlog()
+            self.reports.confirm_retired()
+        self._applied_retirements = set(self.reports.retiring)
+
+    @property
+    def has_checked(self) -> bool:
+        """Whether the rule has checked its timers in this turn."""
+        return self._has_caught_up is not None
+
+    def end_turn(self) -> None:
+        self.is_in_turn = False
+        if self.has_checked:
+            self._publish_alarms()
+            self._calm_until = next_slot(self._ticked_at, CALM_CHECK_S) if self._is_calm() else 0.0
+        self._conclude(self._turn)
+        self._turn = ()
+        self.is_idle = self._can_idle()
+        self._plan_due(time.monotonic())
 
     def _can_skip(self) -> bool:
-        """Several partitions must be merged first, and a responder needs frequent steps."""
-        return self._rule.can_skip and self._is_resumed and len(self._positions) == 1 and self._responder is None
+        return self._rule.can_skip and self._is_resumed and not self.progress.problem
 
     def _can_idle(self) -> bool:
         """Whether the rule has no timers to check, and nothing to commit or report."""
-        if not self._can_skip() or self.progress.problem or self.progress.waiting.records:
+        if not self._can_skip() or self.progress.waiting.records:
             return False
-        is_reported = self._alarms is not None and self._alarms.is_idle and self._reports.is_settled
+        is_reported = self._alarms is not None and self._alarms.is_idle and self.reports.is_settled
         return is_reported and not (self._store.has_changes or self._rule.has_subjects())
-
-    def _plan_wait(self) -> float:
-        self.is_idle = self._can_idle()
-        now = time.monotonic()
-        self._plan_due(now)
-        wait_s = max(0.0, self.due_at - now)
-        return wait_s if self._topic_source.is_interruptible and self._responder is None else min(wait_s, READ_S)
 
     @property
     def _next_check_at(self) -> float:
         return self._idle_check_at if self.is_idle else max(self._check_at, self._calm_until)
 
     def _plan_due(self, now: float) -> None:
-        report_at = next_slot(now, shared_reports.interval_s if shared_reports.has_news else EVIDENCE_STEP_S)
-        self.due_at = min(self._next_check_at, self._commit_at, report_at)
+        self.due_at = min(self._next_check_at, self._commit_at)
+        if self._latest is not None:
+            self.due_at = min(self.due_at, max(self._latest.due_at, self._read_at + WAIT_S_MIN))
         self._busy_since = max(now, self.due_at)
 
-    def _read_source(self, wait_s: float) -> list[Batch]:
-        try:
-            return super()._read_source(wait_s)
-        finally:
-            self._advance_clock()  # or the wait would count towards the `for` of a violation that ends it
-
-    # --- turns in a tick
-
-    def _is_useful_in_tick(self) -> bool:
-        return self.can_share_commit or self._can_skip()
-
-    def _next_turn_at(self) -> float:
-        self._plan_wait()
-        return self.due_at
-
-    def needs_turn(self) -> bool:
-        """Skip what can be skipped. A rule without timers needs no turn for its signs of life either."""
-        while self.has_input:
-            if not self._skip_frame():
-                return True
-        if (now := time.monotonic()) < self.due_at:
+    def _skip_batch(self, batch: Batch) -> bool:
+        """Pass a batch if it changes no stored state."""
+        if not self._can_skip() or (counts := self._skip(cast(Frame, batch.records))) is None:
             return False
-        if not self.is_idle or now >= min(self._idle_check_at, self._commit_at) or self._has_topic_changed():
-            return True
-        self._advance_clock()
-        shared_reports.send_due()
-        self._plan_due(now)
-        return False
-
-    def _has_topic_changed(self) -> bool:
-        topic_id, source = self._topic_source.topic_id, self._topic_source
-        if has_changed := source.open() != list(self._positions) or source.topic_id != topic_id:
-            self._measured_at = 0.0
-        return has_changed
-
-    def _skip_frame(self) -> bool:
-        """Pass the next frame if it changes no stored state."""
-        assert self.reader is not None
-        if not self._can_skip():
-            return False
-        ((partition, position),) = self._positions.items()
-        if not (batches := self.reader.peek({partition: position.offset})):
-            return not self.has_input
-        frame = batches[0].records
-        if (frame and frame.offsets[0] < position.offset) or (counts := self._skip(frame)) is None:
-            return False
-        self._positions = {partition: Position(batches[0].following, position.note)}
-        self._defer(self._positions)
+        self._positions = {**self._positions, batch.partition: batch.following}
+        self._defer({batch.partition: batch.following})
         self._count(counts)
-        self.reader.peek({partition: batches[0].following})
         return True
 
     def _skip(self, frame: Frame) -> RecordCounts | None:
         if frame.has_redriven or (decoded := self._converted(frame)) is None:
             return None
-        return self._rule.skip(decoded, self._patterns)
+        return self._rule.skip(decoded, self._shared.patterns)
 
     # --- evaluating
 
@@ -251,33 +315,26 @@ class RuleDelivery(StatefulDelivery):
 
     def _narrowed(self, batch: Batch) -> Batch:
         """Omit most of the records that do not match `key`, in one pass for all rules."""
-        frame, pattern = batch.records, self._key_pattern
+        frame, pattern = batch.records, self.spec.key
         if not (pattern and isinstance(frame, Frame) and self._can_skip()):
             return batch
         if frame.has_markers or self._converted(frame) is not frame:
             return batch
-        part = self._patterns.narrowed(frame, pattern)
+        part = self._shared.patterns.narrowed(frame, pattern)
         return batch._replace(records=part, positions=OffsetPositions(part, batch.following.note))
 
     def _transformed(self, batch: Batch) -> Result:
-        if len(batch.records) >= BATCH_RECORDS_MIN and (decoded := self._converted(self._shared_frame(batch.records))):
+        if len(batch.records) >= BATCH_RECORDS_MIN and (decoded := self._converted(Frame.of(batch.records))):
             return self._apply_transform(batch.partition, decoded)
         return super()._transformed(batch)
-
-    def _shared_frame(self, records: Sequence[Record]) -> Frame:
-        """The same object for all rules that have cut the same part from the fetched frames, as a merge does."""
-        if isinstance(records, Frame):
-            return records
-        frame = self._topic_source.once((id(records[0]), len(records)), lambda: Frame(records))
-        return frame if frame == records else Frame(records)
 
     # --- committing
 
     def _write_output(self, records: Sequence[Record], positions: Mapping[int, Position]) -> None:
         has_effects = bool(records or self._store.has_changes or self._dead_lettered)
         if has_effects:
-            self._end_calm()
-        if has_effects or self.progress.problem or self._responder is not None or not self._is_resumed:
+            self._calm_until = 0.0
+        if has_effects or self.progress.problem or not self._is_resumed:
             self._commit(records, positions)
         else:
             self._defer(positions)
@@ -285,8 +342,7 @@ class RuleDelivery(StatefulDelivery):
     def _defer(self, positions: Mapping[int, Position]) -> None:
         """The records count as written, so that they are no backlog."""
         if not self._deferred:
-            self._commit_at = next_slot(time.monotonic(), shared_reports.interval_s)
-            self.due_at = min(self.due_at, self._commit_at)
+            self._commit_at = next_slot(time.monotonic(), self._commit_s)
         self._deferred |= positions
         self._topic_target.written.update(positions)
 
@@ -315,7 +371,6 @@ class RuleDelivery(StatefulDelivery):
         """The shared report has them, so the stage's own need not wake."""
         self.counts += counts
         self.progress = dataclasses.replace(self.progress, delivered=self.counts.received - self.counts.dead)
-        shared_reports.note(RuleProgress(self._token, self.evaluated_s, self.counts))
 
     # --- timers
 
@@ -325,42 +380,29 @@ class RuleDelivery(StatefulDelivery):
         step_s = now - self._ticked_at
         self._rule.timers.now += step_s if self.is_idle else min(step_s, STEP_S_MAX)
         self._ticked_at = self.evaluated_s = now
-        shared_reports.note(RuleProgress(self._token, now, self.counts))
         return now
 
     def _write_due(self) -> None:
         super()._write_due()
         self._has_caught_up = None
-        if (now := self._advance_clock()) >= self._next_check_at:
+        if not self._is_resumed:
+            return
+        if self._ticked_at >= self._next_check_at:
             self._check_timers()
-        if now >= self._commit_at:
+        if self._deferred and (self._ticked_at >= self._commit_at or self.route.stopping.is_set()):
             self._commit([], {})
-
-    def _conclude(self, batches: Sequence[Batch]) -> None:
-        if self._has_caught_up:  # until then, older records may bring a retired key back
-            self._has_read_backlog = True
-            self._rule.end_backlog()
-            self._reports.confirm_retired()
-        if self._has_caught_up is not None:
-            self._publish_alarms()
-            self._end_calm()  # a check may have changed the alarms or the warnings
-            self._calm_until = next_slot(self._ticked_at, CALM_CHECK_S) if self._is_calm() else 0.0
-        shared_reports.send_due()
-        super()._conclude(batches)
 
     def _is_calm(self) -> bool:
         """Whether the next checks would only renew the reports, and remove brief alarms from the list."""
-        spec, rule = self._route.spec.rule, self._rule
-        if spec is None or spec.for_s or spec.forget_s or not (spec.when and self._has_caught_up and self._can_skip()):
+        spec, rule = self.spec, self._rule
+        if spec.for_s or spec.forget_s or not (spec.when and self._has_caught_up and self._can_skip()):
             return False
-        return not (rule.is_starting or rule.unreported or self._reports.is_retiring)
+        return not (rule.is_starting or rule.unreported or self.reports.is_retiring)
 
     def _check_timers(self) -> None:
         timers, now = self._rule.timers, self._ticked_at
         if self._awaited is None:
-            if self._rule.is_starting and self._current is None:
-                self._current = self._fetch_current()
-            self._awaited = self._end_offsets(), timers.now, timers.heard_s
+            self._awaited = self._topic_source.ends(self._positions), timers.now, timers.heard_s
         ends, *clocks = self._awaited
         if has_caught_up := all(self._positions[number].offset >= end for number, end in ends.items()):
             self._awaited = None
@@ -369,53 +411,25 @@ class RuleDelivery(StatefulDelivery):
         transitions = list[Record]()
         if has_caught_up and self._current is not None:
             transitions += self._rule.judge_current(self._current)
-            self._release_current()
+            self._current = None
             began_at = time.thread_time()
-        transitions += self._rule.retire(dict(sorted(self._reports.retiring.values())))
+        transitions += self._rule.retire(dict(sorted(self.reports.retiring.values())))
         transitions += self._rule.check_timers(*clocks if has_caught_up else (-inf, -inf))
         self._check_at = max(next_slot(now, CHECK_S), now + (time.thread_time() - began_at) / TIME_FRACTION)
-        self._idle_check_at = next_slot(now, IDLE_CHECK_INTERVALS * shared_reports.interval_s)
+        self._idle_check_at = next_slot(now, IDLE_CHECK_INTERVALS * self._commit_s)
         if self._store.has_changes:
             self._write_output(transitions, self._positions)
         self._has_caught_up = has_caught_up
-
-    def _end_offsets(self) -> dict[int, int]:
-        """The lookup that the rules of a round share may be older than the current values."""
-        if self._current is None:
-            return self._topic_source.ends(self._positions)
-        partitions = [(self._source.name, number) for number in self._positions]
-        return {number: end for (_, number), end in self._topic_target.client.offsets(partitions, END).items()}
-
-    def _fetch_current(self) -> CurrentValues | None:
-        """None if the next check should try again. Meanwhile, the rule judges new records."""
-        if self.progress.waiting.records > NEAR_OFFSETS_MAX:
-            return None
-        self._start = self._start or self._new_start()
-        try:
-            current = self._start.current(self._topic_target.client)
-        except Error, OSError:
-            return None
-        snapshot = self._start.snapshot
-        self._topic_source.once(snapshot, lambda: snapshot)  # keeps it for the other rules of this round
-        return current
-
-    def _new_start(self) -> SharedStart:
-        return SharedStart(self._source.name, self._topic_source.topic_id, self._key_pattern, self._by)
 
     def _recall(self) -> CurrentValues | None:
         """A rule that is starting will judge the current values anyway."""
         if self._rule.is_starting:
             return None
-        tail = TopicTail(self._by)
-        return current_values(fetch_rule_start(), tail, self._topic_target.client, self._source.name)
-
-    def _release_current(self) -> None:
-        self._current = self._start = None
+        tail = TopicTail(self.spec.by)
+        return current_values(fetch_rule_start(self.spec.key), tail, self._topic_target.client, self._source.name)
 
     def _publish_alarms(self) -> None:
         """The details go first. If they reveal a new retirement, the alarms wait until it has been applied."""
-        applied = self._reports.retiring
-        self._reports.send()
-        if self._rule.alarms is not None and self._reports.retiring.keys() <= applied.keys():
+        if self._rule.alarms is not None and self.reports.retiring.keys() <= self._applied_retirements:
             is_idle = self._has_read_backlog and not (self._rule.has_subjects() or self._rule.is_starting)
             self._alarms = replace(self._rule.alarms, is_idle=is_idle)

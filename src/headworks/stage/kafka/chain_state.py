@@ -13,7 +13,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from headworks.errors import Unavailable
-from headworks.model.stage.specs import target_of_group
+from headworks.model.stage.specs import is_group_of_rule, target_of_group
 from headworks.stage.kafka import notes
 from headworks.stage.kafka.notes import CLOSED, CONNECTED, LEAVING, LEFT, PAUSED, Notes, of_kind
 from headworks.streams.client.interface import END, KafkaClient, OffsetAndMetadata, TopicPartition
@@ -95,11 +95,10 @@ class ChainState:
 
     @cached_property
     def removed(self) -> list[str]:
-        """The app's groups that are not in the wiring."""
+        """The app's groups that are not in the wiring, except those of rules, which are usually outside any chain."""
         app = next(iter(self.wiring)).partition(".")[0]
-        return [
-            group for group in self.client.list_groups() if group.startswith(f"{app}.") and group not in self.wiring
-        ]
+        groups = (group for group in self.client.list_groups() if group.startswith(f"{app}."))
+        return [group for group in groups if group not in self.wiring and not is_group_of_rule(group)]
 
     def before(self, group: str) -> list[str]:
         """The upstream stages in the desired wiring."""

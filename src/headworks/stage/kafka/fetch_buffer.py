@@ -54,6 +54,7 @@ class FetchBuffer:
         self._offsets: dict[int, int] = {}  # of the next read
         self._spans = defaultdict[int, deque[_Span]](deque)
         self._peeked = False
+        self.records_max = BATCH_RECORDS_MAX
 
     def clear(self) -> None:
         """Drop the buffered records. The timestamps stay, so retries during an outage of the target fetch nothing."""
@@ -132,7 +133,7 @@ class FetchBuffer:
         batches, spans = self._batches[partition], self._spans[partition]
         start = end = self._offsets[partition]
         taken, count = list[RecordBatch](), 0
-        while batches and count < BATCH_RECORDS_MAX and not (taken and _begins_before(batches[0], end)):
+        while batches and count < self.records_max and not (taken and _begins_before(batches[0], end)):
             taken.append(batch := batches.popleft())
             count += batch.header.records * batch.counts if isinstance(batch, StoredBatch) else len(batch.records)
             end = batch.following

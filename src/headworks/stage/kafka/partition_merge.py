@@ -131,6 +131,20 @@ class PartitionMerge:
         return Batch(partition, records, OffsetPositions(records, fetched.note), following)
 
 
+def merge_of(
+    source: TopicSource, positions: Mapping[int, Position], known_partitions: int, *, by_key: bool
+) -> PartitionMerge | None:
+    """None for a single partition. `known_partitions`: in how many the reader has had a position before."""
+    if len(positions) < 2:
+        return None
+    merge = PartitionMerge(source, positions, by_key=by_key)
+    begun = max((number + 1 for number, position in positions.items() if position.offset), default=0)
+    older = known_partitions if known_partitions < len(positions) else begun  # the addition may precede a restart
+    if by_key and 0 < older < len(positions):
+        merge.finish_first(range(older))
+    return merge
+
+
 def _mean_bytes(records: Sequence[Record]) -> float:
     return RECORD_BYTES + sum([len(record.value or b"") for record in records]) / len(records)
 

@@ -139,28 +139,14 @@ class Feed:
         with self.lock:
             return min((subscription.patience_s for subscription in self.subscriptions), default=0.0)
 
-    def wanted(self, *, awaits_slowest: bool = False) -> dict[TopicPartition, int]:
-        """The offsets of the next fetch. With `awaits_slowest`, those who are ahead get nothing until they meet."""
-        lowest = dict[TopicPartition, _Cursor]()
+    def wanted(self) -> dict[TopicPartition, int]:
+        """The offsets of the next fetch."""
+        lowest = dict[TopicPartition, int]()
         with self.lock:
             for _, partition, cursor in self._cursors():
-                known = lowest.get(partition, cursor)
-                if (cursor.is_hungry or awaits_slowest) and (cursor.fetched, cursor.read) <= (
-                    known.fetched,
-                    known.read,
-                ):
-                    lowest[partition] = cursor
-            return {partition: cursor.fetched for partition, cursor in lowest.items() if cursor.is_hungry}
-
-    def distance(self, topic: str, offsets: Mapping[int, int]) -> int | None:
-        """The offsets between a position and the nearest reader of its topic; None if there is none."""
-        with self.lock:
-            distances = [
-                sum(abs(item.cursors[number].read - offset) for number, offset in offsets.items())
-                for item in self.subscriptions
-                if item.topic == topic and item.cursors.keys() == offsets.keys()
-            ]
-        return min(distances, default=None)
+                if cursor.is_hungry:
+                    lowest[partition] = min(cursor.fetched, lowest.get(partition, cursor.fetched))
+        return lowest
 
     def distribute(self, offsets: Mapping[TopicPartition, int], response: Sequence[RecordBatch]) -> int:
         """Pass on the response to a fetch from these offsets. Returns the number of readers that have got frames."""
@@ -187,17 +173,6 @@ class Feed:
             for subscription, partition, cursor in cursors:
                 if leading[partition] - cursor.read > LAG_OFFSETS_MAX:
                     subscription.cancel()
-
-    def end_at(self, offsets: Mapping[TopicPartition, int]) -> None:
-        """Fetch no more for the readers that have received all that a fetch from these offsets has returned."""
-        with self.lock:
-            for subscription in list(self.subscriptions):
-                cursors = subscription.cursors.items()
-                starts = [(offsets.get((subscription.topic, number)), cursor) for number, cursor in cursors]
-                if all(start is not None and start <= cursor.fetched for start, cursor in starts):
-                    del self.subscriptions[subscription]
-                    subscription.is_ending = True
-                    subscription.changed.notify()
 
     def fail(self) -> None:
         """One bad topic fails the fetch for all, so each reader must find out by itself whether it has the error."""

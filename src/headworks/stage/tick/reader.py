@@ -7,7 +7,7 @@ from typing import cast
 from headworks.stage.route import Route
 from headworks.stage.tick.feed import FRAME_OFFSETS_MAX, SharedBatch, Subscription
 from headworks.stage.tick.tick import Lookups, Tick
-from headworks.stage.tick.ticks import PLATFORM_CLUSTER, Ticks
+from headworks.stage.tick.ticks import Ticks
 from headworks.streams.client.interface import END, KafkaClient
 
 NEAR_OFFSETS_MAX = 2 * FRAME_OFFSETS_MAX  # before the end of a topic
@@ -15,7 +15,7 @@ PATIENCE_FRACTION, PATIENCE_S_MAX = 0.1, 1.0
 
 
 class TickReader:
-    """`SharedFetch` for the source of a route. Rules share their backlog too, because a topic may have hundreds.
+    """`SharedFetch` for the source of a route.
 
     `holds_s` is the time for which the stage keeps its input anyway, in a window or in the buffer of its target.
     """
@@ -23,10 +23,7 @@ class TickReader:
     def __init__(self, ticks: Ticks, route: Route, holds_s: float = 0.0) -> None:
         self.patience_s = min(PATIENCE_FRACTION * holds_s, PATIENCE_S_MAX)
         self._ticks, self._topic, self._stopping = ticks, route.source.name, route.stopping
-        self._cluster = PLATFORM_CLUSTER if route.source.is_platform_topic else route.source.place
         self._connect = partial(route.client, route.source)
-        self._shares_backlog = route.spec.rule is not None
-        self._is_starting = True
         self._subscription: Subscription | None = None
         self._tick: Tick | None = None
         self.lookups: Lookups | None = None  # during a turn
@@ -37,7 +34,7 @@ class TickReader:
         subscription = self._subscription
         if subscription is None or (subscription.is_ending and not subscription.has_frames):
             return None
-        return self._tick if self._shares_backlog or not subscription.has_backlog else None
+        return None if subscription.has_backlog else self._tick
 
     @property
     def has_frames(self) -> bool:
@@ -47,11 +44,6 @@ class TickReader:
     def next_offsets(self) -> int:
         """The size of the next frames."""
         return self._subscription.next_offsets if self._subscription is not None else 0
-
-    def peek(self, offsets: Mapping[int, int]) -> list[SharedBatch]:
-        """The frames that `take` would return at once."""
-        subscription = self._subscription
-        return subscription.peek(offsets) if subscription is not None and subscription.covers(offsets) else []
 
     def take(self, client: KafkaClient, offsets: Mapping[int, int], wait_s: float) -> list[SharedBatch] | None:
         subscription = self._subscription
@@ -68,17 +60,10 @@ class TickReader:
         ends = client.offsets([(self._topic, partition) for partition in offsets], END)
         if any(end < offsets[partition] for (_, partition), end in ends.items()):
             return None  # the fetch would fail for all readers
-        if sum(ends.values()) - sum(offsets.values()) <= NEAR_OFFSETS_MAX:
-            self._is_starting = False
-            self._tick = self._ticks.current(self._cluster, self._connect)
-            return self._tick.subscribe(self._topic, offsets, self.patience_s)
-        if not self._shares_backlog:
+        if sum(ends.values()) - sum(offsets.values()) > NEAR_OFFSETS_MAX:
             return None
-        self._tick, subscription = self._ticks.join_backlog(
-            self._cluster, self._connect, self._topic, offsets, is_starting=self._is_starting
-        )
-        self._is_starting = False
-        return subscription
+        self._tick = self._ticks.current(self._connect)
+        return self._tick.subscribe(self._topic, offsets, self.patience_s)
 
     def leave(self) -> None:
         subscription, self._subscription = self._subscription, None

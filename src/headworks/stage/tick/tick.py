@@ -27,13 +27,12 @@ from headworks.streams.client.embedded import EmbeddedClient
 from headworks.streams.client.interface import KafkaClient, RecordBatch
 from headworks.streams.client.transactions import PreparedCommit, commit_shared
 
-WAIT_S_MAX, SHORT_WAIT_S = 20.0, 0.5  # for input
+WAIT_S_MAX = 20.0  # for input
 PAUSE_S_PER_READER, PAUSE_S_MAX = 0.008, 0.4  # between rounds, which bounds the rate of tiny frames
 BUSY_OFFSETS_MIN = 200  # after such a fetch, the tick rests for as long as all its readers allow
 RETRY_S = 0.2
 GATHER_S = 0.02  # the records of one polled source wait for those of the others
 WATCH_S, LATE_S = 0.05, 0.02  # between the watchdog's checks, and the delay that shows a lack of CPU time
-PATIENCE_S = 20.0  # for which the rules of a new tick for a backlog wait for those that are further behind
 Lookups = dict[Hashable, object]  # the responses that the deliveries of one round share
 
 
@@ -73,11 +72,10 @@ _Steps = Generator[_Step, bool]  # receives whether each step has returned in ti
 
 
 class Tick:
-    """Thread-safe. It has threads only while it has readers or members. One for a backlog ends with the backlog."""
+    """Thread-safe. It has threads only while it has readers or members."""
 
-    def __init__(self, connect: Callable[[], KafkaClient], *, is_for_backlog: bool = False) -> None:
-        self._connect, self._is_for_backlog = connect, is_for_backlog
-        self._patient_until = time.monotonic() + PATIENCE_S if is_for_backlog else -inf
+    def __init__(self, connect: Callable[[], KafkaClient]) -> None:
+        self._connect = connect
         self._woken = PollableEvent()
         self.feed = Feed(self._wake_for_fetch)
         self._lock = self.feed.lock
@@ -87,11 +85,6 @@ class Tick:
         self._running: _Running | None = None
         self._in_round = threading.Event()
         self._paused_until = 0.0
-
-    @property
-    def is_patient(self) -> bool:
-        """Whether its readers still wait for one that is far behind."""
-        return time.monotonic() < self._patient_until
 
     def subscribe(self, topic: str, offsets: Mapping[int, int], patience_s: float = 0.0) -> Subscription:
         """See `Feed.subscribe`."""
@@ -208,13 +201,11 @@ class Tick:
             time.sleep(pause_s)
         self._woken.clear()
         with self._lock:
-            if not self.is_patient:
-                self.feed.drop_stragglers()
+            self.feed.drop_stragglers()
             self._is_waiting = True
-            offsets = self.feed.wanted(awaits_slowest=self.is_patient)
+            offsets = self.feed.wanted()
             due_at = min((member.due_at for member in self._seated), default=inf)
-        wait_s_max = SHORT_WAIT_S if self._is_for_backlog else WAIT_S_MAX
-        wait_s = max(0.0, min(due_at - time.monotonic(), wait_s_max))
+        wait_s = max(0.0, min(due_at - time.monotonic(), WAIT_S_MAX))
         try:
             if offsets:
                 self._fetch(client, offsets, wait_s)
@@ -224,8 +215,6 @@ class Tick:
             self._is_waiting = False
 
     def _fetch(self, client: KafkaClient, offsets: Mapping[tuple[str, int], int], wait_s: float) -> None:
-        if not isinstance(client, EmbeddedClient):  # it cannot be woken
-            wait_s = min(wait_s, SHORT_WAIT_S)
         try:
             response = list(client.fetch(offsets, ceil(wait_s * 1000)))
         except Error as error:
@@ -238,8 +227,6 @@ class Tick:
             if not self._seated and _offset_count(offsets, response) >= BUSY_OFFSETS_MIN:
                 pause_s = max(pause_s, self.feed.patience_s)
             self._paused_until = time.monotonic() + pause_s
-            if self._is_for_backlog:
-                self.feed.end_at(offsets)
 
     def _round(self, client: KafkaClient | None) -> _Steps:
         self._lookups, in_turn = Lookups(), list[Member]()

@@ -26,7 +26,7 @@ from headworks.records.truncation import is_marker, marker_indexes
 from headworks.records.typed_records import decode_fields
 from headworks.stage.delivery import Delivery
 from headworks.stage.interface import Batch, Ends
-from headworks.stage.kafka.partition_merge import PartitionMerge
+from headworks.stage.kafka.partition_merge import PartitionMerge, merge_of
 from headworks.stage.kafka.topics import TopicSource
 from headworks.stage.notices import Notices
 from headworks.stage.route import Route
@@ -73,7 +73,7 @@ class StatefulDelivery(Delivery):
         if self._store.readings.has_changes or not self._store.matches(checkpoint, self._positions):
             self._commit_state([], self._positions)
         remember_changelog(self._topic)
-        self._merge = self._create_merge(known)
+        self._merge = self._create_merge(max(known, default=-1) + 1)
 
     def _resume_latest(self, checkpoint: Checkpoint | None) -> None:
         """After skipped records, a stored reading may have a successor that the stage has never seen."""
@@ -87,17 +87,9 @@ class StatefulDelivery(Delivery):
         """Discard state that was stored under other settings, or at a later position."""
         self._store.clear()
 
-    def _create_merge(self, known: Mapping[int, Position]) -> PartitionMerge | None:
-        if len(self._positions) < 2:
-            return None
-        spec = self._route.spec
-        by_key = "key" not in dict(spec.fields) and not (spec.rule and spec.rule.by)
-        merge = PartitionMerge(cast(TopicSource, self._source), self._positions, by_key=by_key)
-        begun = [number for number, position in self._positions.items() if position.offset]
-        older = known if len(known) < len(self._positions) else begun  # the addition may precede a restart
-        if by_key and 0 < (count := max(older, default=-1) + 1) < len(self._positions):
-            merge.finish_first(range(count))
-        return merge
+    def _create_merge(self, known_partitions: int) -> PartitionMerge | None:
+        by_key = "key" not in dict(self._route.spec.fields)
+        return merge_of(cast(TopicSource, self._source), self._positions, known_partitions, by_key=by_key)
 
     def _read_source(self, wait_s: float) -> list[Batch]:
         if self._lookahead is not None:

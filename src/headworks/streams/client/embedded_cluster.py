@@ -43,6 +43,7 @@ class Cluster:
     is_single_broker = True
     cancel: HasFileno | None = None  # see `BrokerConnection`
     long_poll_s = LONG_POLL_S
+    lender: Cluster | None = None  # a client of the same thread, whose connection this one uses instead of its own
 
     def __init__(self, address: str, patience_s: float = RETRY_TIMEOUT_S, home: Path | None = None) -> None:
         self._address, self.patience_s, self.home = address, patience_s, home
@@ -76,6 +77,8 @@ class Cluster:
         return BrokerConnection(self._bootstrap)
 
     def _connected(self) -> BrokerConnection:
+        if self.lender is not None:
+            return self.lender._connected()
         if self._connection is None or self._connection.is_closed:
             self._connection = self._connect()
             self._connection.cancel = self.cancel

@@ -1,4 +1,4 @@
-"""The counts that alert rules report together (`stage/alarms/shared_reports.py`), and their merge with each rule's own.
+"""The counts that the rules of 0.6.0 report together, until they are restarted, and their merge with each rule's own.
 
 The reports arrive over different channels, and are resent after a reconnect, so their order means nothing. Counts and
 times only grow during a run, so the greater ones are the newer.

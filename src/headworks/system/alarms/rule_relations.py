@@ -3,6 +3,7 @@
 Read next: `core/alarms/alerts.py` for the first, and `core/alarms/notification_routes.py` for the second.
 """
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
@@ -10,6 +11,7 @@ from msgspec.structs import replace
 from headworks.model.alarms.alerts import Alert, Problem
 from headworks.model.alarms.episodes import Episode
 from headworks.model.alarms.rules import RULE, RuleSpec, rule_unit, split_alarm_id
+from headworks.model.signals.current_values import FormerAlarms
 from headworks.model.signals.devices import GATEWAY, split_device_id
 from headworks.model.specs import PlatformSpec
 from headworks.model.state import State
@@ -65,24 +67,31 @@ def _rules(spec: PlatformSpec | None) -> Iterator[tuple[str, str, RuleSpec]]:
             yield name, unit.stage.source, unit.stage.rule
 
 
-def former_alerts(state: State, basis: str = "") -> dict[str, Alert]:
-    """The open alerts of rules that are no longer in the configuration, optionally those with one basis."""
+def former_alerts(state: State) -> dict[str, Alert]:
+    """The open alerts of rules that are no longer in the configuration."""
     return {
         id: alert
         for id, alert in state.alerts.items()
-        if alert.problem.basis and basis in ("", alert.problem.basis)
-        if state.unit(rule_unit(split_alarm_id(id)[0])) is None
+        if alert.problem.basis and state.unit(rule_unit(split_alarm_id(id)[0])) is None
     }
 
 
-def former_recoveries(state: State, episodes: Iterable[Episode], basis: str) -> dict[str, float]:
-    """By key, the last end of a violation of a rule with this basis that is no longer in the configuration."""
-    ends = dict[str, float]()
+def former_alarms(state: State, episodes: Iterable[Episode], topic: str) -> dict[str, FormerAlarms]:
+    """For each rule on a topic that has the basis of a removed rule, the alarms of that rule."""
+    inherited = defaultdict[str, set[str]](set)
+    for id, alert in former_alerts(state).items():
+        inherited[alert.problem.basis].add(split_alarm_id(id)[1])
+    recoveries = defaultdict[str, dict[str, float]](dict)
     for episode in episodes:
-        is_recovery = episode.basis == basis and episode.outcome == "recovered" and not episode.node
-        if is_recovery and state.unit(rule_unit(episode.rule)) is None:
+        if episode.outcome == "recovered" and not episode.node and state.unit(rule_unit(episode.rule)) is None:
+            ends = recoveries[episode.basis]
             ends[episode.key] = max(ends.get(episode.key, 0.0), episode.resolved_at or 0.0)
-    return ends
+    bases = {rule.name: rule.basis(topic) for _, source, rule in _rules(state.spec) if source == topic}
+    return {
+        name: FormerAlarms(frozenset(inherited.get(basis, ())), recoveries.get(basis, {}))
+        for name, basis in bases.items()
+        if basis in inherited or basis in recoveries
+    }
 
 
 def successor_id(state: State, id: str) -> str:

@@ -21,6 +21,7 @@ from headworks.host.boot_process import start_boot
 from headworks.host.cgroups.run_group import group_of, with_group_kill
 from headworks.host.clock import Clock
 from headworks.host.process_log import log
+from headworks.host.rule_runs import with_rule_runs
 from headworks.model.events import BootLost, Event, ShutdownBegan
 from headworks.model.state import State
 from headworks.system.boot import messages
@@ -52,6 +53,7 @@ class BootConnection:
         self._home, self._clock, self._controller = home, clock, controller
         self._boot: BootClient | None = None
         self.hello: dict[str, Any] = {}  # the latest response to `hello`
+        self._listed_seq = 0  # the events up to this one are replayed
         self.plans: RuntimePlans  # set by assemble.py
         self.stops = StopSettings(controller)
         controller.on_commit.append(self.stops.on_commit)
@@ -124,7 +126,7 @@ class BootConnection:
 
     async def _follow(self, boot: BootClient) -> None:
         self.hello = await boot.call("hello", wire=1)
-        listed = await boot.call("list")
+        listed = await self.list_runs(boot)
         seen = messages.boot_seen(self.hello, listed, _restored_start(self._home))
         for callback in self.on_seen:
             await callback(boot, set(seen.alive))
@@ -134,7 +136,7 @@ class BootConnection:
         if self.hello.get("closing"):
             initial_events.append(ShutdownBegan())
         self._controller.report(*initial_events)
-        last_seq = int(listed.get("seq", 0))
+        self._listed_seq = int(listed.get("seq", 0))
         async for raw_message in boot.events():
             message = oom_kills.with_oom(raw_message)
             if message.get("event") == "ended":
@@ -146,16 +148,25 @@ class BootConnection:
                     listener(message)
                 if message["event"] == "ended":  # nothing is stored about it, so boot can forget it now
                     await boot.call("forget", runs=[message["run"]])
-                continue
-            corrected = self._clock.corrected(message)
-            event = messages.event_from(corrected, self._clock.steady_of, replayed=int(message["seq"]) <= last_seq)
-            if event is not None and messages.is_accepted(self._controller.state, event):
-                self._controller.report(event)
+            else:
+                self.forward(message)
+
+    def forward(self, message: Mapping[str, Any]) -> None:
+        """Report a message about the run of a unit to the loop."""
+        is_replayed = int(message["seq"]) <= self._listed_seq
+        event = messages.event_from(self._clock.corrected(message), self._clock.steady_of, replayed=is_replayed)
+        if event is not None and messages.is_accepted(self._controller.state, event):
+            self._controller.report(event)
+
+    async def list_runs(self, boot: BootClient) -> dict[str, Any]:
+        """Boot's response to `list`, with the runs of rules, which share the process of their stage."""
+        listed = await boot.call("list")
+        return listed | {"runs": with_rule_runs(self._home, listed["runs"])}
 
     async def alive(self) -> frozenset[str] | None:
         """Return the runs that boot reports as alive, or None while it is unavailable."""
         try:
-            return frozenset(messages.boot_seen(self.hello, await self.boot.call("list")).alive)
+            return frozenset(messages.boot_seen(self.hello, await self.list_runs(self.boot)).alive)
         except Error:
             return None
 

@@ -119,7 +119,7 @@ class ProcessWatch:
         previous, self._boot_pid = self._boot_pid, self._connection.hello["pid"]
         if previous not in (0, self._boot_pid):
             self._record(BOOT)
-        return await boot.call("list"), checked.get("collector", 0)
+        return await self._connection.list_runs(boot), checked.get("collector", 0)
 
     def _recover_boot(self) -> None:
         """Resume or kill an unresponsive boot process. Its successor adopts the units."""

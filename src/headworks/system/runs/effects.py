@@ -4,7 +4,7 @@
 ID, so repeating an effect after a crash is safe. An effect that fails because boot is unavailable counts as not
 started, and the loop derives it from the state again after reconnecting.
 
-Next: `spawn_request.py` and `hooks/` (setting up a run), `system/boot/connection.py`.
+Next: `spawn_request.py` and `hooks/` (setting up a run), `system/boot/connection.py`, and `rule_stages.py` for rules.
 """
 
 import asyncio
@@ -21,6 +21,7 @@ from headworks.host.boot_client import BootClient
 from headworks.host.cgroups.delegation import is_setting_up_subtree
 from headworks.host.clock import Clock
 from headworks.host.process_log import log
+from headworks.host.stage_workers import RULES_VARIABLE
 from headworks.model.actions import Effect, End, ForgetRun, Signal, Spawn
 from headworks.model.cluster.leases import StartPermit
 from headworks.model.events import Event, RunEnded, RunStarted, ShutdownBegan, SignalSent, StartWithheld
@@ -38,6 +39,7 @@ from headworks.system.runs.hooks.standard import request_variables
 from headworks.system.runs.listeners import Listeners
 from headworks.system.runs.log_subscriptions import LogSubscriptions
 from headworks.system.runs.preparation import Preparation
+from headworks.system.runs.rule_stages import RuleStages
 from headworks.system.runs.start_permits import LeasedStarts
 
 Begun = dict[str, set[str]]  # effect IDs by run
@@ -57,6 +59,7 @@ class EffectRunner:
         clock: Clock,
         controller: Controller,
         *,
+        rule_stages: RuleStages,
         check_broker_port: Callable[[], None],
     ) -> None:
         self._installation, self._boot_connection, self._clock, self._emit = (
@@ -66,6 +69,7 @@ class EffectRunner:
             controller.report,
         )
         self._failpoint = controller.die
+        self._rule_stages = rule_stages
         self._begun: Begun = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._prepared: dict[str, asyncio.Future[Prepared]] = {}
@@ -201,6 +205,9 @@ class EffectRunner:
     async def _start(self, boot: BootClient, prepared: list[Ready]) -> None:
         self._emit(*(run for run in prepared if isinstance(run, RunEnded)))
         runs = [run for run in prepared if isinstance(run, PendingRun) and await self._acquire(run)]
+        if rules := [run for run in runs if RULES_VARIABLE in run.request.env]:
+            await self._rule_stages.start(rules)
+            runs = [run for run in runs if RULES_VARIABLE not in run.request.env]
         specs = [asdict(run.request) for run in runs]
         for run, spec in zip(runs, specs, strict=True):
             self._boot_connection.journal.record_request("spawn", run.id, argv=run.request.argv, cwd=run.request.cwd)
@@ -281,6 +288,9 @@ class EffectRunner:
     async def _stop_run(self, effect: End) -> None:
         options = {"signal": effect.signal, "grace_s": effect.grace_s}
         options = {name: value for name, value in options.items() if value is not None}
+        if effect.run in self._rule_stages:
+            self._rule_stages.stop(effect)
+            return
         self._boot_connection.journal.record_request("stop", effect.run, **options)
         try:
             await self._boot_connection.boot.call("stop", run=effect.run, **options)

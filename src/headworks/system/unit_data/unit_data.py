@@ -15,6 +15,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from headworks.config.secrets import with_secrets
 from headworks.errors import Denied, Refused
 from headworks.foundation import installer
@@ -25,6 +27,7 @@ from headworks.model.alarms.rules import RuleProgress
 from headworks.model.events import ProbeCompleted, RunReady, RunStatus
 from headworks.model.keys import names_in, request_in, request_key
 from headworks.model.report_limits import DETAIL_MAX
+from headworks.model.stage.record_counts import RecordCounts
 from headworks.model.stage.reports import TargetCounts
 from headworks.model.stage.specs import TargetState
 from headworks.model.state import Run, State
@@ -296,8 +299,17 @@ class UnitData:
         self.record_targets(caller, list(map(TargetCounts.applied_to, counts, targets)))
         return True
 
+    def record_rule_counts(self, caller: CallingRun, counts: RecordCounts, evaluated_s: float) -> bool:
+        """Like `record_counts`, for a rule."""
+        run, targets = self._targets.get(caller.instance, ("", []))
+        if run == caller.run:
+            delivered = counts.received - counts.dead
+            updated = [replace(item, counts=counts, delivered=delivered, evaluated_s=evaluated_s) for item in targets]
+            self._targets[caller.instance] = run, updated
+        return run == caller.run
+
     def record_rule_progress(self, rules: Iterable[RuleProgress]) -> None:
-        """Record the report that the rules of a topic share."""
+        """Record the report that rules share if they have been running since 0.6.0."""
         for progress in rules:
             with suppress(Denied):  # its run has ended
                 self._rule_progress.record(self.tokens.run_for_token(progress.token).run, progress)

@@ -1,4 +1,4 @@
-"""Decides which stages share a worker process.
+"""Decides which stages share a worker process, and which rules share a stage.
 
 A stage that does not stop takes its worker with it (`stage/worker.py`). That only delays most stages, but a live source
 misses readings. Live sources therefore never share a worker with a stage whose query or target can block.
@@ -16,11 +16,19 @@ from functools import lru_cache
 from math import inf
 from pathlib import Path
 
+from headworks.connector_api.claims import digest
 from headworks.connector_api.registry import LOCAL_ARCHIVE_KINDS, SOURCES, driver_plugin_of, parse_with_placeholders
 from headworks.home import Layout
 from headworks.host import installed_code
 from headworks.host.placeholder_shell import DOORS, joining_command, worker_name
-from headworks.host.stage_workers import DIRECTORY_VARIABLE, POOL_VARIABLE, RULES_POOL, WATCHDOG_S, WATCHDOG_VARIABLE
+from headworks.host.stage_workers import (
+    DIRECTORY_VARIABLE,
+    POOL_VARIABLE,
+    RULES_POOL,
+    RULES_VARIABLE,
+    WATCHDOG_S,
+    WATCHDOG_VARIABLE,
+)
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.model.stage.specs import StageSpec
 from headworks.native import IS_LINUX
@@ -53,15 +61,17 @@ class StageWorkerHook(RunHook):
         if shares_worker(run.unit):
             run.request.env[DIRECTORY_VARIABLE] = f"{run.installation.home}/{Layout.STAGE_WORKERS}"
             run.request.env[POOL_VARIABLE] = worker_pool(run.unit.stage, run.platform)
+            workers = worker_name((run.launch.argv[0], self._code_version()), run.request.cwd, run.request.env)
+            if run.unit.stage.rule is not None:
+                run.request.env[RULES_VARIABLE] = digest(workers, run.unit.stage.source)
             if _can_join_from_shell(run):
                 with suppress(OSError):  # the interpreter needs no door
-                    run.request.argv = joining_command(self._door(run), run.launch.argv)
+                    run.request.argv = joining_command(self._door(run, workers), run.launch.argv)
 
-    def _door(self, run: PendingRun) -> str:
+    def _door(self, run: PendingRun, workers: str) -> str:
         """Create the door of the workers that this run may join."""
-        code = run.launch.argv[0], self._code_version()
         doors = Path(run.request.env[DIRECTORY_VARIABLE], DOORS)
-        door = doors / worker_name(code, run.request.cwd, run.request.env)
+        door = doors / workers
         if not door.is_dir():
             doors.parent.mkdir(0o700, parents=True, exist_ok=True)
             door.mkdir(0o700, parents=True, exist_ok=True)
