@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import groupby
 from math import inf
+from pathlib import Path
 
 import pytest
 
@@ -20,10 +21,12 @@ from headworks.stage.alarms import alert_rule, current_values, violations
 from headworks.stage.signals import feed
 from support.plant_model.live import Platform
 from support.plant_model.plant import Device, Plant, Stored, generate
+from support.plant_model.staged_rules import staged_rules
 from support.sizes import seeds, size
 
 PAST_FAULTS = (490,)  # a rule is edited during a violation, and renamed after it
 HISTORIES = size("PLANT_SEEDS", 400, gate=200)
+STAGED_HISTORIES = size("PLANT_STAGE_SEEDS", 30, gate=4)
 HANDOVER_S = 30  # from the alert of a device to the alarm of a rule
 DURATION_S, STEP_S = 900, 10
 ALARM_S, ALERT_S = 15, 100  # the delays of an alarm beyond its `for`, and of a device's alert
@@ -192,3 +195,12 @@ def test_the_live_outlets_agree_with_the_plant(monkeypatch: pytest.MonkeyPatch) 
         paths += platform.paths
     assert not counts, "\n".join(f"{fault}: {count} histories, {examples[fault]}" for fault, count in counts.items())
     assert paths.keys() == {"skipped", "applied", "read again"}
+
+
+@pytest.mark.parametrize("seed", sorted({*seeds(STAGED_HISTORIES), *PAST_FAULTS}))
+def test_the_real_stage_of_the_rules_agrees_with_the_plant(
+    seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    platform = Platform(with_queued_spike(generate(seed, DURATION_S)))
+    with staged_rules(platform, tmp_path, monkeypatch) as platform.rules:
+        assert faults_of(platform, monkeypatch) == {}

@@ -5,6 +5,7 @@ real. This module replaces the processes and sockets between them, and the sende
 """
 
 import asyncio
+from collections.abc import Sequence
 from functools import partial
 from math import inf
 from pathlib import Path
@@ -20,7 +21,8 @@ from headworks.core.alarms.notification_routes import withheld
 from headworks.core.turn import step
 from headworks.model import codec
 from headworks.model.alarms.notifications import Notice, Outbox
-from headworks.model.alarms.rules import AlarmReport, KeysToRetire
+from headworks.model.alarms.rule_reports import RuleReceipt, RuleReport
+from headworks.model.alarms.rules import KeysToRetire
 from headworks.model.health.conditions import ConditionRegistry
 from headworks.model.keys import ALERT_CONTROLS_KEY, ALERTS_KEY
 from headworks.model.signals.device_readings import DeviceFault, SourceStatus
@@ -165,7 +167,7 @@ class Plant:
         self.rule = self._new_rule()
         self.rule.store = self._store
         self.rule.restore()
-        self._reports = alarm_reports.AlarmReports(self.rule, self._post)
+        self._reports = alarm_reports.AlarmReports(self.rule)
 
     def stop_system(self) -> None:
         if self.system is not None:
@@ -173,13 +175,14 @@ class Plant:
             self.loop.run_until_complete(asyncio.wait([self.system.task]))
             self.system = None
 
-    def _post(self, body: bytes) -> bytes:
+    def _post(self, reports: Sequence[RuleReport]) -> list[RuleReceipt]:
         if self.system is None:
             raise ConnectionRefusedError
-        report, watch = msgspec.json.decode(body, type=AlarmReport), self.system.watch
+        report, watch = reports[0].alarms, self.system.watch
+        assert report is not None
         watch.record_details(RULE, report.alarms)
         is_stored = self.loop.run_until_complete(watch.record_violations(self._source, report.violations))
-        return msgspec.json.encode(KeysToRetire({}, is_stored))
+        return [RuleReceipt(alarms=KeysToRetire({}, is_stored))]
 
     def advance(self, seconds: float, records: list[Record], dead: set[str]) -> None:
         """Let each running process take one turn."""
@@ -194,7 +197,7 @@ class Plant:
             self.backlog = []
             rule.check_timers(rule.timers.now, 0.0)
             rule.store.commit()
-            self._reports.send()
+            alarm_reports.send_alarms([("", self._reports)], self._post)
         if (system := self.system) is not None:
             system.targets = {RULE: [TargetState("alerts.range", alarms=rule.alarms)]} if rule else {}
             self._confirmed = system.devices.update(SOURCE, self._feed.update_after(self._confirmed))

@@ -1,4 +1,4 @@
-"""Freezes a real worker or broker at one step of a tick, so that a test can kill it or cut the power there.
+"""Freezes a real worker or broker at one step of a tick or a lane of rules, so that a test can kill it or cut the power there.
 
     freezer = Freezer(directory)       start the processes with `freezer.environment`
     freezer.arm("prepared")            the next round in which enough stages have input stops there with SIGSTOP
@@ -26,6 +26,7 @@ MEMBERS_MIN = 4  # of a round that can be frozen
 PATIENCE_S = 2.0
 WORKER, BROKER = "headworks.stage.worker", "headworks.streams"
 _SEAT = "headworks.stage.tick.seat.Seat"
+_RULE = "headworks.stage.alarms.rule_delivery.RuleDelivery"
 _COMMITS = "headworks.streams.broker.one_phase_commit.OnePhaseCommits"
 
 
@@ -37,17 +38,30 @@ class Step(NamedTuple):
     call: int = 0
 
 
-STEPS = {
-    "fetched": Step(WORKER, f"{_SEAT}.begin_turn"),
-    "between turns": Step(WORKER, f"{_SEAT}.begin_turn", 2),
-    "prepared": Step(WORKER, "headworks.stage.tick.tick.commit_shared"),
+_BROKER_STEPS = {
     "partly appended": Step(BROKER, f"{_COMMITS}._begin", 2),
     "decided": Step(BROKER, f"{_COMMITS}._complete"),
     "partly marked": Step(BROKER, f"{_COMMITS}._complete", 2),
     "before the response": Step(BROKER, "headworks.streams.protocol.transactions.SharedCommit.write"),
+}
+TICK_STEPS = {
+    "fetched": Step(WORKER, f"{_SEAT}.begin_turn"),
+    "between turns": Step(WORKER, f"{_SEAT}.begin_turn", 2),
+    "prepared": Step(WORKER, "headworks.stage.tick.tick.commit_shared"),
+    **_BROKER_STEPS,
     "between confirmations": Step(WORKER, f"{_SEAT}.confirm", 2),
     "before the acknowledgement": Step(WORKER, f"{_SEAT}.end_turn"),
 }
+LANE_STEPS = {
+    "offered": Step(WORKER, f"{_RULE}.take_turn"),
+    "between rules": Step(WORKER, f"{_RULE}.take_turn", 2),
+    "rules prepared": Step(WORKER, "headworks.stage.alarms.lane.commit_shared"),
+    **_BROKER_STEPS,
+    "between confirmed rules": Step(WORKER, f"{_RULE}.confirm_turn", 2),
+    "before the report": Step(WORKER, "headworks.stage.alarms.lane.send_alarms"),
+    "after the report": Step(WORKER, f"{_RULE}.end_turn"),
+}
+STEPS = TICK_STEPS | LANE_STEPS
 
 
 class Freezer:
@@ -92,12 +106,16 @@ def install() -> None:
     def begin_in_worker(tick: Any, _client: Any) -> None:
         begin_round(sum(seat._delivery.has_input for seat in list(tick._seated)))
 
+    def begin_in_lane(_lane: Any, runs: Any, _allowance_s: float) -> None:
+        begin_round(sum(bool(run.delivery._topic_source.unread) for run in runs))
+
     def begin_in_broker(_broker: Any, pending: Any) -> None:
         if commits := getattr(pending.request, "commits", None):
             begin_round(sum(bool(commit.batches) for commit in commits))
 
     if WORKER in sys.orig_argv:
         _before("headworks.stage.tick.tick.Tick._round", begin_in_worker)
+        _before("headworks.stage.alarms.lane.Lane._take_turns", begin_in_lane)
     elif BROKER in sys.orig_argv:
         _before("headworks.streams.broker.broker.Broker.handle", begin_in_broker)
     for name, step in STEPS.items():

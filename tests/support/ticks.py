@@ -5,7 +5,6 @@ from contextlib import contextmanager
 from contextvars import copy_context
 
 from headworks.stage import assemble, delivery
-from headworks.stage.alarms import rule_delivery, shared_reports
 from headworks.stage.pollable_event import PollableEvent
 from headworks.stage.run_context import RunContext, run_context
 from headworks.stage.tick import tick
@@ -54,14 +53,11 @@ def worker(bootstrap, patch):
     with stages_by_hand(bootstrap, patch):
         for module, names in (
             (delivery, ("READ_S", "BACKOFF_S", "BACKOFF_S_MAX")),
-            (rule_delivery, ("CHECK_S", "EVIDENCE_STEP_S")),
-            (shared_reports, ("INTERVAL_S_MAX",)),
             (tick, ("PAUSE_S_MAX",)),
         ):
             for name in names:
                 patch.setattr(module, name, STEP_S)
         patch.setattr("headworks.stage.tick.seat.TURN_S_MAX", TIMEOUT_S)
-        patch.setattr("headworks.stage.alarms.alert_rule.LISTED_S_MIN", 0.0)
         try:
             yield start
         finally:

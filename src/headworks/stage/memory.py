@@ -5,6 +5,7 @@ A running stage does not depend on the system process, so new facts wait in memo
 
 import json
 import time
+from collections.abc import Mapping
 from contextlib import suppress
 
 from headworks.errors import Error, NotFound
@@ -24,9 +25,17 @@ def recall(key: str) -> str:
         return ""
     facts = current_run().facts
     with facts.lock:
-        if key in facts.known:
-            return facts.known[key]
+        if key in facts.known or facts.is_complete:
+            return facts.known.get(key, "")
     return recall_all().get(key, "")
+
+
+def preload(durable: Mapping[str, str]) -> None:
+    """Take all durable values from a request for several stages, so that they need no requests of their own."""
+    facts = current_run().facts
+    with facts.lock:
+        facts.known = {**durable, **facts.known}
+        facts.is_complete = True
 
 
 def recall_all() -> dict[str, str]:

@@ -30,6 +30,7 @@ class Facts(Struct):
     known: dict[str, str] = field(default_factory=dict)
     pending: dict[str, str] = field(default_factory=dict)
     retry_at: float = 0.0
+    is_complete: bool = False  # `known` has all durable values
 
 
 class RunContext(Struct):

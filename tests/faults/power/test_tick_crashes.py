@@ -1,6 +1,6 @@
-"""A kill of the worker or a power cut at any step of a tick loses and repeats no record and no alarm.
+"""A kill of the worker or a power cut at any step of a tick or a lane loses and repeats no record and no alarm.
 
-The worker and the broker are real processes. Unlike in a platform, the rules share the worker of the other stages.
+The worker and the broker are real processes.
 """
 
 import json
@@ -18,7 +18,8 @@ import psutil
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
 
-from headworks.host.stage_workers import DIRECTORY_VARIABLE, worker_of
+from headworks.host.rule_runs import RuleRuns
+from headworks.host.stage_workers import DIRECTORY_VARIABLE, RULES_VARIABLE, worker_of
 from headworks.model.alarms.rules import RuleSpec
 from headworks.model.stage.specs import StageSpec
 from headworks.streams.client.connect import connect
@@ -26,36 +27,64 @@ from support.broker_server import Running
 from support.ports import own_folder
 from support.power_cuts import Machine, machine
 from support.processes import alive
+from support.rule_lanes import launch_of
 from support.sizes import FIRST_SEED, size
 from support.stages import StageProcess, consume, produce
-from support.tick_freezes import STEPS, WORKER, Freezer
+from support.tick_freezes import LANE_STEPS, TICK_STEPS, WORKER, Freezer, Step
 from support.waiting import TIMEOUT_S, wait_for
 
 CRASHES = size("TICK_CRASHES", 1)  # at each step
 LIMIT = 5
 ATTEMPTS_MAX = 20  # a stage may be outside the tick for a while
+SUM = "select id, n + coalesce(last_output.sum, 0) as sum from records"
 STAGES = {  # by their target
     "copy": StageSpec("in", ("copy",), "select id from records"),
-    "plain": StageSpec("in", ("plain",), rule=RuleSpec("plain", when=f"n > {LIMIT}", message="{id}")),
-    "sum": StageSpec("in", ("sum",), "select id, n + coalesce(last_output.sum, 0) as sum from records"),
-    "sql": StageSpec("in", ("sql",), rule=RuleSpec("sql", when=f"n - {LIMIT} > 0", message="{id}")),
+    "twin": StageSpec("in", ("twin",), "select id from records"),
+    "sum": StageSpec("in", ("sum",), SUM),
+    "twin-sum": StageSpec("in", ("twin-sum",), SUM),
     "chained": StageSpec("copy", ("chained",), "select -id as id from records"),
 }
+CONDITIONS = {
+    "plain": f"n > {LIMIT}",
+    "twin": f"n >= {LIMIT + 1}",
+    "sql": f"n - {LIMIT} > 0",
+    "abs": f"abs(n) > {LIMIT}",
+}
+RULES = {
+    name: StageSpec("in", (name,), rule=RuleSpec(name, when=when, message="{id}")) for name, when in CONDITIONS.items()
+}
+tick_and_lane = pytest.mark.parametrize(
+    ("specs", "steps"), [(STAGES, TICK_STEPS), (RULES, LANE_STEPS)], ids=["tick", "lane"]
+)
+
+
+def stage_of_rules(folder: Path, broker: Running) -> StageProcess:
+    """The test takes the place of the system process."""
+    runs = RuleRuns(folder / "rules")
+    runs.path.mkdir()
+    for name, spec in RULES.items():
+        runs.add(f"main/alert-{name}#1", launch_of(name, spec))
+    stage = StageProcess(folder, broker.address, RULES["plain"], "rules")
+    stage.env[RULES_VARIABLE] = str(runs.path)
+    return stage
 
 
 class Line:
     """The stages in one worker, their input, and the results that this input must have."""
 
-    def __init__(self, folder: Path, broker: Running, freezer: Freezer) -> None:
-        self.broker, self.freezer = broker, freezer
-        self._stages = [StageProcess(folder, broker.address, spec, name) for name, spec in STAGES.items()]
+    def __init__(self, folder: Path, broker: Running, freezer: Freezer, specs: dict[str, StageSpec]) -> None:
+        self.broker, self.freezer, self._specs = broker, freezer, specs
+        if specs is RULES:
+            self._stages = [stage_of_rules(folder, broker)]
+        else:
+            self._stages = [StageProcess(folder, broker.address, spec, name) for name, spec in specs.items()]
         for stage in self._stages:
             stage.env |= {**freezer.environment, DIRECTORY_VARIABLE: str(folder / "workers")}
         self._chance, self._ids = Random(FIRST_SEED), count(1)
         self._sums, self._is_hot = defaultdict[str, int](int), defaultdict[str, bool](bool)
-        self._expected: dict[str, list[Any]] = {topic: [] for topic in STAGES}
+        self._expected: dict[str, list[Any]] = {topic: [] for topic in specs}
         with connect(broker.address) as client:
-            for topic in ("in", *STAGES):
+            for topic in ("in", *specs):
                 client.create_topic(topic, 1, {})
 
     def start_worker(self) -> None:
@@ -102,13 +131,15 @@ class Line:
 
     def _expect(self, key: str, n: int, id: int) -> None:
         self._sums[key] += n
-        self._expected["copy"].append({"id": id})
-        self._expected["chained"].append({"id": -id})
-        self._expected["sum"].append({"id": id, "sum": self._sums[key]})
-        if self._is_hot[key] != (n > LIMIT):
-            self._is_hot[key] = n > LIMIT
-            for rule in ("plain", "sql"):
-                self._expected[rule].append((key, f"firing {id}" if n > LIMIT else "resolved"))
+        total = {"id": id, "sum": self._sums[key]}
+        results: dict[str, Any] = {}
+        if self._specs is STAGES:
+            results = {"copy": {"id": id}, "twin": {"id": id}, "chained": {"id": -id}, "sum": total, "twin-sum": total}
+        elif self._is_hot[key] != (n > LIMIT):
+            results = dict.fromkeys(RULES, (key, f"firing {id}" if n > LIMIT else "resolved"))
+        self._is_hot[key] = n > LIMIT
+        for topic, result in results.items():
+            self._expected[topic].append(result)
 
     def _await_results(self) -> None:
         for topic, expected in self._expected.items():
@@ -118,16 +149,16 @@ class Line:
         """A further record passes through all stages first, so that no repetition can follow."""
         self._send([("b", 1 if self._is_hot["b"] else 9)])
         self._await_results()
-        assert committed_results(self.broker.address) == self._expected, step
+        assert committed_results(self.broker.address, list(self._specs)) == self._expected, step
 
 
-def committed_results(address: str) -> dict[str, list[Any]]:
+def committed_results(address: str, topics: list[str]) -> dict[str, list[Any]]:
     """The contents of the targets, as librdkafka reads them."""
     settings = {"isolation.level": "read_committed", "enable.partition.eof": True, "fetch.wait.max.ms": 10}
-    results: dict[str, list[Any]] = {topic: [] for topic in STAGES}
-    unfinished = set(STAGES)
+    results: dict[str, list[Any]] = {topic: [] for topic in topics}
+    unfinished = set(topics)
     with closing(Consumer({"bootstrap.servers": address, "group.id": "test", **settings})) as consumer:
-        consumer.assign([TopicPartition(topic, 0, OFFSET_BEGINNING) for topic in STAGES])
+        consumer.assign([TopicPartition(topic, 0, OFFSET_BEGINNING) for topic in topics])
         while unfinished:
             message = consumer.poll(TIMEOUT_S)
             assert message is not None, unfinished
@@ -147,7 +178,7 @@ def result_of(value: dict[str, Any]) -> Any:
 
 
 @contextmanager
-def running_line(box: Machine | None = None) -> Iterator[Line]:
+def running_line(specs: dict[str, StageSpec], box: Machine | None = None) -> Iterator[Line]:
     """With `box`, the broker runs on that machine."""
     folder = own_folder()
     freezer = Freezer(folder / "freezer")
@@ -157,7 +188,7 @@ def running_line(box: Machine | None = None) -> Iterator[Line]:
         stack.callback(shutil.rmtree, folder)
         start_broker(broker, box)
         stack.callback(broker.end, signal.SIGKILL)
-        line = Line(folder, broker, freezer)
+        line = Line(folder, broker, freezer, specs)
         stack.callback(line.kill_worker)
         line.start_worker()
         try:
@@ -184,28 +215,32 @@ def resume(pid: int) -> None:
     process.resume()
 
 
-def test_the_worker_is_killed_at_each_step() -> None:
-    with running_line() as line:
-        for step in [*STEPS] * CRASHES:
+@tick_and_lane
+def test_the_worker_is_killed_at_each_step(specs: dict[str, StageSpec], steps: dict[str, Step]) -> None:
+    with running_line(specs) as line:
+        for step in [*steps] * CRASHES:
             frozen = line.freeze_at(step)
             line.kill_worker()
-            if STEPS[step].program != WORKER:
+            if steps[step].program != WORKER:
                 resume(frozen)
             line.start_worker()
             line.verify(step)
 
 
 @pytest.mark.parametrize("worker_survives", [True, False])
-def test_the_broker_loses_power_at_each_step(worker_survives: bool) -> None:
-    with machine(400) as box, running_line(box) as line:
+@tick_and_lane
+def test_the_broker_loses_power_at_each_step(
+    specs: dict[str, StageSpec], steps: dict[str, Step], worker_survives: bool
+) -> None:
+    with machine(400) as box, running_line(specs, box) as line:
         box.sync()
-        for step in [*STEPS] * CRASHES:
+        for step in [*steps] * CRASHES:
             frozen = line.freeze_at(step)
             if not worker_survives:
                 line.kill_worker()
             cut_power(box, line.broker)
             if not worker_survives:
                 line.start_worker()
-            elif STEPS[step].program == WORKER:
+            elif steps[step].program == WORKER:
                 resume(frozen)
             line.verify(step)

@@ -5,9 +5,7 @@ import random
 import pytest
 
 from headworks.errors import Conflict, Refused
-from headworks.model.alarms.rules import RuleSpec
 from headworks.model.stage.specs import StageSpec
-from headworks.stage.alarms import rule_delivery
 from headworks.stage.transforms import lookahead
 from headworks.streams.client.connect import connect
 from support.latest import BALANCE, asof_join, disordered_readings, reading
@@ -99,17 +97,6 @@ def test_several_partitions_stop_the_stage(line):
     line.client.create_topic(f"{line.source}-2", 2, {})
     with pytest.raises(Conflict, match="has 2 partitions"):
         line.stage(line.middle, OUTFLOW, source=f"{line.source}-2")
-
-
-def test_a_rule_keeps_the_other_keys_readings_across_a_restart(line, broker, monkeypatch):
-    monkeypatch.setattr(rule_delivery, "HISTORY_S", 1e9)
-    rule = RuleSpec("leak", "flow - latest('out', 'flow', '10s') > 5", key="in")
-    append(line, reading("in", 0, flow=50), reading("out", 0, flow=50), reading("out", 1, flow=40))
-    line.stage(line.middle, "", rule=rule)
-    assert values(broker.address, line.middle) == []
-    append(line, reading("in", 2, flow=50))
-    line.stage(line.middle, "", rule=rule)
-    assert [value["text"] for value in values(broker.address, line.middle)] == ["in: flow - out.flow is 10, above 5"]
 
 
 def test_a_recompute_corrects_late_readings_and_doubts_a_cold_start(line):

@@ -3,7 +3,7 @@
 import random
 import threading
 from collections import Counter
-from itertools import count, pairwise
+from itertools import count
 from types import SimpleNamespace
 
 import pyarrow.parquet as pq
@@ -11,15 +11,13 @@ import pytest
 from msgspec.structs import replace
 
 from headworks.errors import Unavailable
-from headworks.model.alarms.rules import RuleSpec
 from headworks.model.stage.record_counts import RecordCounts
 from headworks.model.stage.specs import StageSpec
 from headworks.records import frames
-from headworks.stage.alarms import shared_reports
 from headworks.stage.delivery import Delivery
 from headworks.stage.kafka.fetch_buffer import FetchBuffer
 from headworks.stage.polling.source import PolledSource
-from headworks.stage.tick import feed, reader, seat, tick, ticks
+from headworks.stage.tick import feed, reader, seat, tick
 from headworks.streams.client.connect import connect
 from headworks.streams.log.record_batch import Record
 from support.modbus import modbus_server
@@ -37,9 +35,6 @@ class Line(SingleStage):
 
     def stage(self, name, sql=COPY, **changes):
         return self.process(replace(self.spec, sql=sql, targets=(f"{self.target}.{name}",), **changes))
-
-    def rule(self, name, when, **settings):
-        return self.stage(name, "", rule=RuleSpec(name, when=when, **settings))
 
     def results(self, name, field="n"):
         return [value[field] for value in values(self.address, f"{self.target}.{name}")]
@@ -82,18 +77,16 @@ def decoded(monkeypatch):
 
 
 def test_stages_without_threads_share_one_decoding_and_one_commit(line, commits, decoded):
-    stages = [line.stage("copy"), line.stage("sum", SUM), line.rule("hot", "n > 2"), line.rule("quiet", "n > 9")]
+    stages = [line.stage("copy"), line.stage("sum", SUM), line.stage("quiet", f"{COPY} where n > 9")]
     for stage in stages:
         stage.seated()
     decoded.clear()
     line.send(1, 2, 3, 4)
     wait_for(lambda: all(stage.delivery.counts.received == 4 for stage in stages))
     assert list(decoded.values()) == [1]
-    assert {f"{line.target}.{name}" for name in ("copy", "sum", "hot")} in [
-        set(topics) - {f"{line.target}.quiet"} for topics in commits
-    ]
+    assert {f"{line.target}.copy", f"{line.target}.sum"} in map(set, commits)
     assert (line.results("copy"), line.results("sum", "sum")) == ([1, 2, 3, 4], [1, 3, 6, 10])
-    assert (line.results("hot", "state"), line.position(stages[3])) == (["firing"], 4)
+    assert (line.results("quiet"), line.position(stages[2])) == ([], 4)
     assert not any(stage.has_thread for stage in stages)
 
 
@@ -184,60 +177,6 @@ def test_a_transaction_that_is_too_large_to_share_commits_by_itself(line, monkey
     assert line.results("sum", "sum") == list(range(1, 21)) and line.position(stage) == 20
 
 
-def test_a_rule_without_timers_notices_a_new_partition_and_reads_it(line):
-    rule = line.rule("hot", "n > 5").seated()
-    wait_for(lambda: rule.delivery.is_idle)
-    line.client.add_partitions(line.source, 2)
-    for partition, key in enumerate((b"a", b"b")):
-        line.client.producer().append(line.source, [Record(key, b'{"n": 9}')], partition)
-    wait_for(lambda: sorted(line.results("hot", "subject")) == ["a", "b"])
-
-
-def test_skipped_records_need_no_turn_and_a_stop_commits_their_position(line, monkeypatch):
-    rule = line.rule("hot", "n > 5").seated()
-    line.send(1)
-    wait_for(lambda: rule.delivery.counts.received and rule.delivery.is_idle)
-    monkeypatch.setattr(shared_reports.SharedReports, "interval_s", 1e12)
-    monkeypatch.setattr(rule.delivery._rule, "apply", None)
-    line.send(2, 3)
-    wait_for(lambda: rule.delivery._positions[0].offset == 3)
-    assert (line.position(rule), rule.delivery.counts.received) == (1, 1)
-    rule.stop()
-    assert (line.position(rule), rule.delivery.counts) == (3, RecordCounts(received=3, delivered=3))
-
-
-def test_rules_on_some_keys_count_the_others_as_filtered(line):
-    rules = [line.rule(name, "n > 5", key=f"{name}*").seated() for name in "ab"]
-    for name in "ab":
-        line.send(1, key=name)
-    wait_for(lambda: all(rule.delivery.counts.received == 2 for rule in rules))
-    records = [Record(b"other", b'{"n": 9}')] * 20 + [Record(b"a1", b'{"n": 9}'), Record(b"b1", b'{"n": 1}')]
-    line.client.producer().append(line.source, records)
-    expected = RecordCounts(received=24, delivered=2, filtered=22)
-    wait_for(lambda: all(rule.delivery.counts == expected for rule in rules))
-    assert (line.results("a", "subject"), line.results("b", "subject")) == (["a1"], [])
-
-
-def test_rules_share_a_backlog_and_then_join_the_others(line, monkeypatch, decoded):
-    monkeypatch.setattr(reader, "NEAR_OFFSETS_MAX", 5)
-    monkeypatch.setattr(ticks, "LAG_OFFSETS_MAX", 10)
-    monkeypatch.setattr(feed, "FRAME_OFFSETS_MAX", 10)
-    for name in "abc":
-        line.rule(name, "n > 5").seated().stop()
-    for _ in range(10):
-        line.send(*[1] * 9, 9)
-    current, fetch, all_have_joined = line.stage("copy").seated(), tick.Tick._fetch, threading.Event()
-    wait_for(lambda: current.delivery.counts.received == 100)
-    monkeypatch.setattr(tick.Tick, "_fetch", lambda *given: all_have_joined.wait(TIMEOUT_S) and fetch(*given))
-    decoded.clear()
-    rules = [line.rule(name, "n > 5") for name in "abc"]
-    wait_for(lambda: all(rule.delivery.reader.tick for rule in rules))
-    all_have_joined.set()
-    wait_for(lambda: all(rule.seat._tick is current.seat._tick is not None for rule in rules))
-    assert {times for data, times in decoded.items() if b'"n": 9' in data and b'"key"' in data} == {1}
-    assert [line.results(name, "state").count("firing") for name in "abc"] == [10] * 3
-
-
 def fail_at_each_step(monkeypatch):
     """Returns the failures so far. Nothing of a delivery survives one except its source, as if it had been killed."""
     chance, failures = random.Random(0), Counter()
@@ -260,7 +199,7 @@ def fail_at_each_step(monkeypatch):
 
 
 def test_failures_at_each_step_of_a_tick_lose_and_repeat_nothing(line, monkeypatch):
-    stages = [line.stage("copy"), line.stage("sum", SUM), line.rule("plain", "n > 5"), line.rule("sql", "n + 1 > 6")]
+    stages = [line.stage("copy"), line.stage("sum", SUM)]
     chance, readings = random.Random(0), []
     with monkeypatch.context() as patch:
         failures = fail_at_each_step(patch)
@@ -275,9 +214,6 @@ def test_failures_at_each_step_of_a_tick_lose_and_repeat_nothing(line, monkeypat
     wait_for(lambda: len(line.results("copy")) >= len(readings))
     assert line.results("copy") == readings
     assert line.results("sum", "sum") == [sum(readings[: end + 1]) for end in range(len(readings))]
-    changes = [is_hot for was_hot, is_hot in pairwise([False, *(n > 5 for n in readings)]) if was_hot != is_hot]
-    for name in ("plain", "sql"):
-        assert line.results(name, "state") == ["firing" if is_hot else "resolved" for is_hot in changes]
 
 
 def test_polled_sources_share_a_commit_and_store_each_poll_once(line, monkeypatch, commits):

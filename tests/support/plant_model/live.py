@@ -1,7 +1,8 @@
 """The live outlets of a plant: device states, alarms and alerts, in process and in simulated time.
 
 The feed, the device table, the rules, the conditions and the decisions on alerts are real. This module replaces the
-connector, the topic, and the processes and sockets between them. Rules get their records as in a tick.
+connector, the topic, and the processes and sockets between them. `staged_rules.py` runs the rules in their real stage,
+which is too slow for hundreds of histories.
 """
 
 import json
@@ -23,7 +24,7 @@ from headworks.core.alarms.episode_log import EpisodeLog
 from headworks.core.alarms.episode_recording import EpisodeRecording, RuleSource
 from headworks.core.turn import step
 from headworks.model.alarms.alerts import AlertAcknowledged
-from headworks.model.alarms.rules import split_alarm_id
+from headworks.model.signals.current_values import RuleStart
 from headworks.model.signals.device_readings import DeviceFault, SourceStatus, TopicMark
 from headworks.model.specs import PlatformSpec
 from headworks.model.stage.specs import TargetState
@@ -37,15 +38,15 @@ from headworks.signals.table import DeviceTable
 from headworks.stage.alarms.alert_rule import AlertRule
 from headworks.stage.alarms.current_values import TopicTail, current_values
 from headworks.stage.alarms.key_patterns import KeyPatterns
+from headworks.stage.alarms.lane import COMMIT_S_MAX
 from headworks.stage.alarms.rule_delivery import IDLE_CHECK_INTERVALS
-from headworks.stage.alarms.shared_reports import INTERVAL_S_MAX
 from headworks.stage.signals.feed import DeviceFeed
 from headworks.stage.transforms.state_store import StateStore
 from headworks.streams.client.interface import END, START, StoredBatch
 from headworks.streams.log.record_batch import Record, pack, read_header, seal
 from headworks.system.alarms.alerts import _problem as problem_of
 from headworks.system.alarms.rule_conditions import rule_conditions, rule_resolution
-from headworks.system.alarms.rule_relations import former_alerts, former_recoveries, predecessors, with_rule_relations
+from headworks.system.alarms.rule_relations import former_alarms, predecessors, with_rule_relations
 from support.config import loaded_from
 from support.plant_model.plant import Plant, RuleEdit, Stored, epoch_ms
 
@@ -130,7 +131,7 @@ class Rule:
         self._position = self._committed
         self._idle_check_at_s = 0.0
         rule.restore()
-        rule.begin_backlog(self._platform.rule_start(stage.rule))
+        rule.begin_backlog(self._platform.rule_start(stage.rule.key).of_rule(stage.rule.name))
 
     def commit(self) -> None:
         """Store the state and the position. A stop does so too, but a crash does not."""
@@ -149,7 +150,7 @@ class Rule:
         if transitions or rule.store.has_changes:
             self.commit()
         elif self._position > self._committed:
-            self._commit_at_s = min(self._commit_at_s, now_s + INTERVAL_S_MAX)
+            self._commit_at_s = min(self._commit_at_s, now_s + COMMIT_S_MAX)
         return transitions
 
     def _read(self) -> list[Record]:
@@ -173,7 +174,7 @@ class Rule:
 
     def _check_timers(self) -> list[Record]:
         rule, platform = self.rule, self._platform
-        self._idle_check_at_s = platform.now_s + IDLE_CHECK_INTERVALS * INTERVAL_S_MAX
+        self._idle_check_at_s = platform.now_s + IDLE_CHECK_INTERVALS * COMMIT_S_MAX
         transitions = rule.judge_current(platform.current_values(self.stage.rule)) if rule.is_starting else []
         transitions += rule.check_timers(rule.timers.now, rule.timers.heard_s)
         rule.end_backlog()
@@ -181,6 +182,36 @@ class Rule:
             platform.episodes.record_violation(RuleSource(self.stage.rule, TOPIC), violation, {}, platform.time())
         rule.unreported.remove(rule.unreported.oldest())
         return transitions
+
+
+class Rules:
+    """The rules of a platform, by the names of their units."""
+
+    def __init__(self, platform: Platform) -> None:
+        self._platform = platform
+        self._rules = dict[str, Rule]()
+
+    def restart(self) -> None:
+        """They lose what they have not committed."""
+        for rule in self._rules.values():
+            rule.start(rule.stage)
+
+    def stop(self) -> None:
+        for rule in self._rules.values():
+            rule.commit()
+
+    def apply(self, stages: Mapping[str, Any]) -> None:
+        self.stop()
+        self._rules = {name: self._rules.get(name) or Rule(self._platform) for name in stages}
+        for name, rule in self._rules.items():
+            rule.start(stages[name])
+
+    def run(self, elapsed_s: float) -> dict[str, list[Record]]:
+        """Returns the transitions."""
+        return {name: rule.run(elapsed_s) for name, rule in self._rules.items()}
+
+    def alarms(self) -> dict[str, Any]:
+        return {name: rule.rule.alarms for name, rule in self._rules.items()}
 
 
 class Platform:
@@ -198,7 +229,7 @@ class Platform:
         self._chance = Random(plant.seed)
         self._edit_count = 0
         self._spec = self._configuration()
-        self._rules = dict[str, Rule]()
+        self.rules: Any = Rules(self)
         self._state = State()
         self._snapshot = b""
 
@@ -215,14 +246,12 @@ class Platform:
     def devices(self) -> list[Device]:
         return select(self._table, DeviceFilter(), slice(None)).devices
 
-    def rule_start(self, rule: Any) -> Any:
-        start = rule_start(self._table, self._spec, TOPIC, rule.key)
-        inherited = frozenset(split_alarm_id(id)[1] for id in former_alerts(self._known_state(), rule.basis(TOPIC)))
-        ends = former_recoveries(self._known_state(), self.episodes.log.episodes.values(), rule.basis(TOPIC))
-        return replace(start, inherited=inherited, reported_until=ends)
+    def rule_start(self, key_pattern: str, *, with_devices: bool = True) -> RuleStart:
+        start = rule_start(self._table, self._spec, TOPIC, key_pattern) if with_devices else RuleStart()
+        return replace(start, former=former_alarms(self._known_state(), self.episodes.log.episodes.values(), TOPIC))
 
     def current_values(self, rule: Any) -> Any:
-        return current_values(self.rule_start(rule), TopicTail(), self.topic, TOPIC)
+        return current_values(self.rule_start(rule.key).of_rule(rule.name), TopicTail(), self.topic, TOPIC)
 
     def acknowledge(self, id: str) -> None:
         self._commit(AlertAcknowledged(id, "ada"))
@@ -233,7 +262,7 @@ class Platform:
         downtime = self.plant.downtime_at(now_s)
         if downtime is not None and downtime.kind != "outage":
             if self.is_running and downtime.kind == "stop":
-                self._stop_rules()
+                self.rules.stop()
                 self._feed.stop()
                 self._report()
                 self._snapshot = self._table.snapshot()
@@ -246,11 +275,11 @@ class Platform:
             if edit.at_s == now_s:
                 self._apply(edit)
         if self._chance.random() < RULE_KILL_CHANCE:
-            self._start_rules()
+            self.rules.restart()
         self._collect(stored, is_connected=downtime is None)
         self.transitions = []
-        for name, rule in self._rules.items():
-            values = [json.loads(record.value or b"") for record in rule.run(elapsed_s)]
+        for name, records in self.rules.run(elapsed_s).items():
+            values = [json.loads(record.value or b"") for record in records]
             self.transitions += [(value["state"], value["subject"]) for value in values if "silent" not in name]
         self._check_alerts()
 
@@ -273,26 +302,14 @@ class Platform:
         self._feed, self._confirmed = DeviceFeed(TOPIC, "mqtt", {}, self.monotonic, connect=lambda: self.topic), 0
         self._feed.mark = TopicMark({0: len(self.topic.records)}, producer_id=1)
         self._connected_s = 0.0
-        self._start_rules()
-
-    def _start_rules(self) -> None:
-        for rule in self._rules.values():
-            rule.start(rule.stage)
-
-    def _stop_rules(self) -> None:
-        for rule in self._rules.values():
-            rule.commit()
+        self.rules.restart()
 
     def _apply(self, edit: RuleEdit) -> None:
-        self._stop_rules()
         self.edit = edit
         self._edit_count += 1
         self._spec = self._configuration()
         self._table.configure(self._spec)
-        stages = {name: unit.stage for name, unit in self._spec.units.items() if name != SOURCE}
-        self._rules = {name: self._rules.get(name) or Rule(self) for name in stages}
-        for name, rule in self._rules.items():
-            rule.start(stages[name])
+        self.rules.apply({name: unit.stage for name, unit in self._spec.units.items() if name != SOURCE})
 
     def _collect(self, stored: Sequence[Stored], *, is_connected: bool) -> None:
         self._connected_s = (self._connected_s or self.monotonic()) if is_connected else 0.0
@@ -343,7 +360,7 @@ class Platform:
 
     def _check_alerts(self) -> None:
         state = self._known_state()
-        targets: Any = {name: [TargetState("alerts", alarms=rule.rule.alarms)] for name, rule in self._rules.items()}
+        targets: Any = {name: [TargetState("alerts", alarms=alarms)] for name, alarms in self.rules.alarms().items()}
         conditions = (*rule_conditions(state, targets), *device_conditions(self._table, state.alerts))
         problems = with_rule_relations({condition.id: problem_of(condition) for condition in conditions}, state)
         well = {}

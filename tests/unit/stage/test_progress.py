@@ -6,7 +6,7 @@ from headworks.model.specs import UnitSpec
 from headworks.model.stage.specs import StageSpec, units_of_group
 from headworks.stage.delivery import Progress
 from headworks.stage.interface import Backlog
-from headworks.stage.running import state
+from headworks.stage.reporter import state
 from headworks.system.api.supervision.graph import Edge, configured
 
 NOW = 1_700_000_000.0

@@ -29,6 +29,7 @@ class RuleReport(msgspec.Struct, frozen=True, omit_defaults=True):
     status: RuleStatus | None = None
     alarms: AlarmReport | None = None
     exit_status: int | None = None
+    wants_facts: bool = False  # see `stage/memory.py`
 
 
 class RuleReceipt(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -36,3 +37,4 @@ class RuleReceipt(msgspec.Struct, frozen=True, omit_defaults=True):
 
     has_target: bool = False
     alarms: KeysToRetire | None = None
+    facts: dict[str, str] | None = None

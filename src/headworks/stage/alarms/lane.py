@@ -13,14 +13,16 @@ Read next: `lanes.py`, which has them all, and `rule_delivery.py`.
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing, suppress
+from contextlib import suppress
 from functools import partial
 from math import ceil, inf
 from typing import NamedTuple, Protocol
 
 from headworks.errors import Error
+from headworks.model.alarms.rule_reports import RuleReport
 from headworks.model.stage.positions import Position
 from headworks.records.frames import value_bytes
+from headworks.stage import memory
 from headworks.stage.alarms.alarm_reports import Post, send_alarms
 from headworks.stage.alarms.lane_reader import FRAME_RECORDS_MAX, LaneReader
 from headworks.stage.alarms.rule_run import RuleRun
@@ -29,6 +31,7 @@ from headworks.stage.alarms.starting_values import StartingValues
 from headworks.stage.interface import Batch
 from headworks.stage.pollable_event import PollableEvent
 from headworks.stage.tick.slots import next_slot
+from headworks.stage.transforms.decoding import RecordDecoder
 from headworks.streams.client.interface import END
 from headworks.streams.client.transactions import commit_shared
 
@@ -74,7 +77,7 @@ class Lane:
         route = runs[0].delivery.route
         self._stage, self._is_open, self._topic = stage, is_open, route.source.name
         self.woken = PollableEvent()
-        self._shared = Shared(route.client(route.source))
+        self._shared = Shared(route.client(route.source), RecordDecoder(route))
         self._reader = LaneReader(route.client(route.source), self._topic, self.woken)
         self._starting = StartingValues(self._shared.client, self._topic)
         self.runs = dict[RuleRun, None]()
@@ -83,6 +86,8 @@ class Lane:
         self.turn: Turn | None = None
         self._aside_until = -inf
         self._lag = 0
+        self._pause_s = 0.0  # before the next round
+        self.ended = threading.Event()
         self.add(runs)
 
     def add(self, runs: Sequence[RuleRun]) -> None:
@@ -93,14 +98,24 @@ class Lane:
 
     def run(self) -> None:
         """Until no rule is left."""
-        with closing(self._shared.client), closing(self._reader):
-            try:
-                self.open()
-                while self.runs:
-                    self.round()
-                    self._pause()
-            except Exception as error:
-                self._fail_all(error)
+        while not self.ended.is_set():
+            self.woken.wait(self._pause_s)
+            self.step()
+
+    def step(self) -> None:
+        """Open the rules, or take a round. An error of the lane itself is one of each rule."""
+        self._pause_s = 0.0
+        try:
+            if self.positions:
+                self._round()
+            else:
+                self._open()
+        except Exception as error:
+            self._fail_all(error)
+        if not self.runs:
+            self._reader.close()
+            self._shared.client.close()
+            self.ended.set()
 
     def _members(self) -> list[RuleRun]:
         with self._stage.lock:
@@ -126,7 +141,7 @@ class Lane:
 
     # --- opening
 
-    def open(self) -> None:
+    def _open(self) -> None:
         """Open the rules unless they come from another lane, and keep those that can read together."""
         if not self._is_open:
             self._open_rules()
@@ -146,12 +161,20 @@ class Lane:
         self._measure_lag()
 
     def _open_rules(self) -> None:
+        self._recall_facts(self._members())
         for run in self._members():
             self._end_stopped(self._stopping() if self.woken.is_set() else ())
             if run in self.runs and not self._attempt(run, run.delivery.open):
                 self._shared.forget()
                 self._reader.open()  # if the topic is unavailable, the others need not wait for their own timeouts
         self._starting.begin_backlog(self._members())
+
+    def _recall_facts(self, runs: Sequence[RuleRun]) -> None:
+        with suppress(OSError, Error):  # each rule asks if it needs to
+            receipts = self._stage.post([RuleReport(run.token, wants_facts=True) for run in runs])
+            for run, receipt in zip(runs, receipts, strict=True):
+                if receipt.facts is not None:
+                    run.call(partial(memory.preload, receipt.facts))
 
     def _move_out(self, runs: set[RuleRun]) -> None:
         with self._stage.lock:
@@ -161,7 +184,7 @@ class Lane:
 
     # --- a round
 
-    def round(self) -> None:
+    def _round(self) -> None:
         """Evaluate the next records and the timers that are due, and commit the results."""
         stopping = self._stopping()
         batches = self._reader.next_batches(0.0 if stopping else self._wait_s())
@@ -179,7 +202,9 @@ class Lane:
         self._end_stopped(stopping)
         if batches or self._lag:
             self._measure_lag()
-        if time.monotonic() >= self._aside_until and not self._starting.is_awaited:
+        if batches and self._lag < BUSY_OFFSETS_MIN:
+            self._pause_s = min(PAUSE_S_PER_RULE * (len(runs) - 1), PAUSE_S_MAX)
+        if self.may_merge:
             self._stage.merge(self)
 
     def _stopping(self) -> list[RuleRun]:
@@ -217,9 +242,10 @@ class Lane:
             self._move_out(others)
 
     @property
-    def takes_rules(self) -> bool:
-        """Whether other lanes may join it."""
-        return bool(self.runs and self.positions) and time.monotonic() >= self._aside_until
+    def may_merge(self) -> bool:
+        """Whether it is open, and has no rule that could delay those of another lane."""
+        may_delay = time.monotonic() < self._aside_until or self._starting.is_awaited
+        return bool(self.runs and self.positions) and not may_delay
 
     def _finish_turns(self, runs: Sequence[RuleRun]) -> None:
         errors = self._commit(runs)
@@ -249,10 +275,6 @@ class Lane:
         with suppress(Error):  # the next read has the error too
             ends = self._shared.once((END, *self.positions), lambda: self._shared.client.offsets(partitions, END))
             self._lag = sum(max(0, end - self.positions[number].offset) for (_, number), end in ends.items())
-
-    def _pause(self) -> None:
-        if self._lag < BUSY_OFFSETS_MIN and len(self.runs) > 1:
-            self.woken.wait(min(PAUSE_S_PER_RULE * (len(self.runs) - 1), PAUSE_S_MAX))
 
 
 def is_near(positions: Mapping[int, Position], others: Mapping[int, Position]) -> bool:

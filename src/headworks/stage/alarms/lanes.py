@@ -22,15 +22,10 @@ class Lanes:
         self.post = post
         self._on_news = on_news
         self._context = copy_context()  # of the stage, which the threads of lanes belong to
-        self._threads = dict[Lane, threading.Thread]()
+        self.lanes = list[Lane]()  # replaced as a whole
         self._waiting = dict[RuleRun, None]()
         self._opened_at = -inf
         self._is_active = self._was_active = False  # a lane has had work since the last `attend`, and before it
-
-    @property
-    def lanes(self) -> list[Lane]:
-        with self.lock:
-            return list(self._threads)
 
     # --- for the stage
 
@@ -49,7 +44,7 @@ class Lanes:
         now = time.monotonic()
         with self.lock:
             self._was_active, self._is_active = self._is_active, False
-            self._threads = {lane: thread for lane, thread in self._threads.items() if thread.is_alive()}
+            self.lanes = [lane for lane in self.lanes if not lane.ended.is_set()]
             for lane in self.lanes:
                 if lane.turn is not None and now - lane.turn.began_at > lane.turn.allowance_s + STUCK_S:
                     lane.set_aside()
@@ -66,7 +61,7 @@ class Lanes:
             run.end()
 
     def _is_gathering(self, now: float) -> bool:
-        return now < self._opened_at + GATHER_S and any(lane.runs and not lane.positions for lane in self._threads)
+        return now < self._opened_at + GATHER_S and any(lane.runs and not lane.positions for lane in self.lanes)
 
     @property
     def due_at(self) -> float:
@@ -76,14 +71,14 @@ class Lanes:
             retry_at = min((run.retry_at for run in self._waiting), default=inf)
             if self._is_gathering(now):
                 retry_at = max(retry_at, self._opened_at + GATHER_S)
-            is_working = self._was_active or any(lane.turn is not None for lane in self._threads)
+            is_working = self._was_active or any(lane.turn is not None for lane in self.lanes)
             return min(retry_at, now + STUCK_S if is_working else inf)
 
     def join(self, timeout_s: float) -> None:
         """Wait for the threads, once all rules have ended."""
         deadline = time.monotonic() + timeout_s
-        for thread in list(self._threads.values()):
-            thread.join(max(0.0, deadline - time.monotonic()))
+        for lane in self.lanes:
+            lane.ended.wait(max(0.0, deadline - time.monotonic()))
 
     # --- for a lane
 
@@ -91,8 +86,11 @@ class Lanes:
         """Run these rules in a new thread."""
         lane = Lane(runs, self, is_open=is_open)
         with self.lock:
-            self._threads[lane] = thread = threading.Thread(target=lane.run, name="lane", daemon=True)
-            self._context.copy().run(thread.start)
+            self.lanes = [*self.lanes, lane]
+        self._start_thread(lane)
+
+    def _start_thread(self, lane: Lane) -> None:
+        self._context.copy().run(threading.Thread(target=lane.run, name="lane", daemon=True).start)
 
     def take_back(self, run: RuleRun) -> None:
         """A rule has failed or ended."""
@@ -103,8 +101,8 @@ class Lanes:
     def merge(self, lane: Lane) -> None:
         """Move the rules of a lane into one that is at least as large, if that has yet to read their next records."""
         with self.lock:
-            for other in self._threads:
-                if other is not lane and other.takes_rules and _may_join(lane, other):
+            for other in self.lanes:
+                if other is not lane and other.may_merge and _may_join(lane, other):
                     other.add(list(lane.runs))
                     other.woken.set()
                     lane.runs = {}

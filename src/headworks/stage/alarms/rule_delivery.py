@@ -108,7 +108,7 @@ class RuleDelivery(StatefulDelivery):
 
     def attach(self, shared: Shared) -> None:
         """Move to a lane."""
-        self._shared = shared
+        self._shared, self._decoder = shared, shared.decoder
         self._topic_source.attach(shared)
         shared.lend_connection(self.target_client)
         if self.spec.key:
@@ -300,9 +300,8 @@ class RuleDelivery(StatefulDelivery):
     # --- evaluating
 
     def _converted(self, frame: Frame) -> Frame | None:
-        """Only the first rule looks up the topic's schema."""
-        decoder = self._decoder
-        decode = decoder and frame.once("decoder", lambda: decoder.for_batch(self._source.name, frame))
+        """The records in the current schema of the topic. The first rule converts them for all."""
+        decode = self._shared.decoder.for_batch(self._source.name, frame)
         return frame.converted(decode) if decode else frame
 
     def _deliver_all(self, batches: Sequence[Batch]) -> None:

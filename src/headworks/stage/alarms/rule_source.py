@@ -11,7 +11,7 @@ from headworks.model.stage.positions import Position
 from headworks.model.stage.specs import Start
 from headworks.records.frames import Frame
 from headworks.stage.alarms.key_patterns import KeyPatterns
-from headworks.stage.interface import Batch
+from headworks.stage.interface import Batch, Decoder
 from headworks.stage.kafka.topics import TopicSource
 from headworks.stage.route import Route
 from headworks.streams.client.embedded import EmbeddedClient
@@ -21,10 +21,10 @@ OBSERVATIONS_MAX = 1000
 
 
 class Shared:
-    """What the rules of a lane have in common: a connection, their key patterns, and the lookups of one round."""
+    """The connection, decoder and key patterns of a lane's rules, and their lookups in one round."""
 
-    def __init__(self, client: KafkaClient) -> None:
-        self.client = client
+    def __init__(self, client: KafkaClient, decoder: Decoder) -> None:
+        self.client, self.decoder = client, decoder
         self.patterns = KeyPatterns()
         self._results = dict[Hashable, object]()
 

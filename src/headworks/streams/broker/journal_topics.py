@@ -10,6 +10,8 @@ The names are reserved even if the journals do not exist. New journals are disco
 `runtime/broker/logs` stores the partition number of each instance.
 """
 
+import glob
+import os
 from pathlib import Path
 
 from headworks.errors import Error
@@ -69,12 +71,9 @@ class JournalTopics:
         """The log directory of each instance, in order of discovery."""
         path = self._log.home / Layout.BROKER_INSTANCES
         known = path.read_text().splitlines() if path.exists() else []
-        existing = [
-            directory.relative_to(runtime).as_posix()
-            for directory in runtime.glob("units/*/*/*/log")
-            if _is_journal(directory)
-        ]
-        new = sorted(set(existing) - set(known))
+        existing = glob.glob("units/*/*/*/log", root_dir=runtime)
+        unknown = {name.replace(os.sep, "/") for name in existing}.difference(known)
+        new = sorted(name for name in unknown if _is_journal(runtime / name))
         if new:
             try:
                 path.parent.mkdir(parents=True, exist_ok=True)

@@ -38,6 +38,7 @@ class Maintenance:
         self.listener_problems: Callable[[], list[str]] = list
         self.rejected_clients: Callable[[], list[str]] = list
         self.shared_keys: Callable[[], list[SharedKey]] = list
+        self._others_at_ms = 0
         self._reports = ProblemReports(log.home)
         loop.on_wake.append(self._finish_jobs)
         log.before_close.append(self._stop_thread)
@@ -47,8 +48,10 @@ class Maintenance:
         self._loop.at(self._loop.now_ms() + after_ms, self._round)
 
     def _round(self) -> None:
-        for other in self.others:
-            self._attempt(other)
+        if self._loop.now_ms() >= self._others_at_ms:
+            self._others_at_ms = self._loop.now_ms() + EVERY_MS - BETWEEN_MS
+            for other in self.others:
+                self._attempt(other)
         self._finish_jobs()  # the thread may still have been alive at its last wakeup
         if self._thread is None:
             self._attempt(self._maintain_log)

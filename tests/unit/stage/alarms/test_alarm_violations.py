@@ -6,11 +6,11 @@ import time
 from contextlib import closing
 from random import Random
 
-import msgspec
 import pytest
 
 from headworks.connector_api.claims import digest
 from headworks.model.alarms.alerts import Alert, Problem
+from headworks.model.alarms.rule_reports import RuleReceipt
 from headworks.model.alarms.rules import KeysToRetire, RuleSpec
 from headworks.records.sql.predicates import Predicate
 from headworks.stage.alarms import alarm_reports, violations
@@ -159,13 +159,14 @@ def test_violations_wait_until_they_are_durable_and_are_limited(monkeypatch):
     rule, stored = Rule(when="c > 90"), []
     rule.send(*[{"c": 99}, {"c": 1}] * 6)
     assert "missing from the history" in rule.rule.warning
-    alarm_reports.AlarmReports(rule.rule, lambda _: msgspec.json.encode(KeysToRetire({}, is_stored=False))).send()
+    refusal = RuleReceipt(alarms=KeysToRetire({}, is_stored=False))
+    alarm_reports.send_alarms([("", alarm_reports.AlarmReports(rule.rule))], lambda _: [refusal])
 
-    def store(body):
-        stored.extend(item["resolved_at"] - START for item in json.loads(body)["violations"])
-        return msgspec.json.encode(KeysToRetire({}))
+    def store(reports):
+        stored.extend(item.resolved_at - START for item in reports[0].alarms.violations)
+        return [RuleReceipt(alarms=KeysToRetire({}))]
 
-    alarm_reports.AlarmReports(rule.rule, store).send()
+    alarm_reports.send_alarms([("", alarm_reports.AlarmReports(rule.rule))], store)
     rule.restart(when="c > 90")
     assert stored == [1, 3, 5, 7, 9] and not rule.violations()
 

@@ -19,9 +19,9 @@ class Stored(NamedTuple):
     following: int
 
 
-def fetch(shared, end, batches_max=4, **options):
+def fetch(shared, end, batches_max=4):
     """A stored batch may begin before the requested offset."""
-    offsets = shared.wanted(**options)
+    offsets = shared.wanted()
     response = [
         Stored(topic, partition, [Record(offset=n) for n in range(start, start + BATCH)], start + BATCH)
         for (topic, partition), offset in offsets.items()
@@ -77,21 +77,3 @@ def test_nothing_is_fetched_until_a_reader_has_room_and_that_wakes_the_tick(shar
     assert (shared.wanted(), wakes) == ({}, [])
     subscription.take({0: 10}, 0.0)
     assert (shared.wanted(), wakes) == ({(TOPIC, 0): 20}, [1])
-
-
-def test_a_subscription_that_has_ended_keeps_its_frames(shared):
-    subscription = shared.subscribe(TOPIC, {0: 0})
-    shared.end_at(fetch(shared, 5)[0])
-    assert not shared.subscriptions and subscription.covers({0: 0})
-    subscription.take({0: 0}, 0.0)
-    assert not subscription.covers({0: 5})
-
-
-def test_readers_that_await_the_slowest_meet_and_then_share_their_frames(shared):
-    behind, ahead = shared.subscribe(TOPIC, {0: 0}), shared.subscribe(TOPIC, {0: 30})
-    fetch(shared, 100, awaits_slowest=True)
-    assert shared.wanted(awaits_slowest=True) == {} and shared.wanted() == {(TOPIC, 0): 30}
-    for offset in (0, 10, 20):
-        behind.take({0: offset}, 0.0)
-        fetch(shared, 100, awaits_slowest=True)
-    assert behind.take({0: 30}, 0.0)[0] is ahead.take({0: 30}, 0.0)[0]

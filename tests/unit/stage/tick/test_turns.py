@@ -10,16 +10,14 @@ from types import SimpleNamespace
 import pytest
 
 from headworks.errors import Conflict, Unavailable
-from headworks.model.alarms.rules import RuleSpec
 from headworks.model.stage.record_counts import RecordCounts
 from headworks.model.stage.specs import StageSpec
 from headworks.stage import assemble, delivery
-from headworks.stage.alarms.shared_reports import SharedReports
 from headworks.stage.kafka.chain import ALL
 from headworks.stage.run_context import RunContext, run_context
 from headworks.stage.tick import seat, tick
 from headworks.stage.tick.feed import Subscription
-from headworks.stage.tick.ticks import PLATFORM_CLUSTER, Ticks
+from headworks.stage.tick.ticks import Ticks
 from headworks.streams.log.record_batch import Record
 from headworks.unit import this_run
 from support.inside import Inside
@@ -35,26 +33,17 @@ class Worker:
 
     def __init__(self, client, process):
         self.client, self._process, self._ticks = client, process, Ticks()
-        self.tick = self._ticks.current(PLATFORM_CLUSTER, lambda: client)
+        self.tick = self._ticks.current(lambda: client)
         self.threads, self._fetches = [], 0
 
-    def stage(self, name, sql=COPY, rule=None):
+    def stage(self, name, sql=COPY):
         def create():
             run_context.set(RunContext(this_run, None, self._ticks))
-            return seat.Seat(self._process(StageSpec("in", (name,), sql, rule=rule)), threading.Event())
+            return seat.Seat(self._process(StageSpec("in", (name,), sql)), threading.Event())
 
         member = copy_context().run(create)
         member.start()
         self.run_threads()
-        return member
-
-    def rule(self, name, when="n > 5"):
-        """A rule that has stored the first timestamps of its keys, which it does at once."""
-        member = self.stage(name, "", RuleSpec(name, when=when))
-        self.send(1)
-        member._delivery._idle_check_at = member._delivery._check_at = 0.0
-        self.round(is_due=True)
-        member._delivery._idle_check_at = member._delivery._check_at = float("inf")
         return member
 
     def restart(self, member, name, sql):
@@ -105,7 +94,6 @@ def worker(tmp_path, monkeypatch):
     monkeypatch.setattr("os.fsync", lambda _: None)
     monkeypatch.setattr("os.fdatasync", lambda _: None)
     monkeypatch.setattr(delivery, "BACKOFF_S_MAX", 0.0)
-    monkeypatch.setattr(SharedReports, "interval_s", 1e12)
     with Inside(tmp_path) as inside, inside.cluster(0.0) as client, stages_by_hand("inside", monkeypatch) as process:
         client.create_topic("in", 1, {})
         worker, take = Worker(client, process), Subscription.take
@@ -313,89 +301,3 @@ def test_a_refused_record_is_isolated_outside_the_tick(worker):
     assert suspensions == [1]
     assert worker.results("small") == [1, 2] and not member._delivery.progress.problem
     assert member._delivery.counts == RecordCounts(received=3, delivered=2, dead=1)
-
-
-@pytest.mark.parametrize("when", ["n > 5", "n + 1 > 6"])
-def test_a_deferred_position_is_committed_when_it_is_due_or_with_an_alarm(worker, requests, when):
-    rule = worker.rule("hot", when)._delivery
-    requests.clear()
-    for n in (2, 3):
-        worker.send(n)
-        worker.round()
-        assert rule._commit_at < float("inf")
-    assert (requests, worker.position("hot"), rule.counts.received, rule._target.written[0].offset) == ([], 1, 1, 3)
-    rule._commit_at = 0.0
-    worker.round(is_due=True)
-    assert (requests, worker.position("hot"), rule.counts.received) == ([1], 3, 3)
-    for n in (4, 9):
-        worker.send(n)
-        worker.round()
-    assert (worker.results("hot", "state"), worker.position("hot"), rule.counts.received) == (["firing"], 5, 5)
-    assert rule._commit_at == float("inf")
-
-
-@pytest.mark.parametrize("is_committed", [False, True])
-def test_a_failed_commit_of_a_rule_neither_loses_nor_repeats_its_alarm(worker, monkeypatch, is_committed):
-    worker.rule("hot")
-    worker.send(2)
-    worker.round()
-    worker.send(9)
-    with monkeypatch.context() as patch:
-        fail_commits(patch, tick, is_committed=is_committed)
-        worker.round()
-    worker.send(8, 1)
-    worker.run_threads()
-    worker.round()
-    assert (worker.results("hot", "state"), worker.position("hot")) == (["firing", "resolved"], 5)
-
-
-def test_a_change_of_state_without_an_alarm_is_not_deferred(worker):
-    worker.stage("hot", "", RuleSpec("hot", when="n > 5", for_s=3600))._delivery._check_at = float("inf")
-    worker.send(9)
-    worker.round()
-    assert (worker.results("hot", "state"), worker.position("hot")) == ([], 1)
-
-
-def test_a_rule_skips_only_whole_frames(worker, monkeypatch):
-    rule = worker.rule("hot")._delivery
-    with monkeypatch.context() as patch:
-        patch.setattr(rule, "begin_turn", None)
-        worker.send(1, 2)
-        worker.round()
-    assert rule._deferred_counts.received == 2
-    rule._positions = {0: rule._positions[0]._replace(offset=4)}
-    worker.send(1, 2, 3)
-    worker.round()
-    assert (rule._positions[0].offset, rule._deferred_counts.received) == (6, 4)
-
-
-def test_a_rule_that_cannot_share_a_commit_gets_a_thread_for_its_alarm(worker):
-    worker.rule("hot")._delivery.may_share_commit = False  # as with an external cluster
-    worker.send(9)
-    worker.round()
-    worker.run_threads()
-    assert worker.results("hot", "state") == ["firing"]
-
-
-def test_an_alarm_commits_the_deferred_position_of_each_partition(worker):
-    worker.client.add_partitions("in", 3)
-    worker.rule("hot")
-    for partition, n in enumerate((1, 1, 9)):
-        worker.send(n, key=b"%d" % partition, partition=partition)
-        worker.round()
-    assert [worker.position("hot", partition) for partition in range(3)] == [2, 1, 1]
-
-
-def test_a_rule_that_responds_to_barriers_defers_nothing(worker):
-    worker.rule("hot")._delivery._responder = SimpleNamespace(step=lambda *_: None, reset=lambda: None)
-    worker.send(2)
-    worker.round()
-    assert worker.position("hot") == 2
-
-
-def test_a_rule_with_a_problem_defers_nothing(worker):
-    rule = worker.rule("hot", "n + 1 > 6")._delivery
-    rule._report(Unavailable("the broker is restarting"), 1)
-    worker.send(2)
-    rule._step()
-    assert worker.position("hot") == 2

@@ -1,6 +1,9 @@
 """The endpoints for the stage of a topic's rules (`stage/alarms/rule_stage.py`)."""
 
 import asyncio
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
 
 import msgspec
 from starlette.responses import Response
@@ -17,6 +20,7 @@ from headworks.system.alarms.rule_relations import former_alarms
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.request_body import body_of, content, unit_of
+from headworks.system.stage import memory
 from headworks.system.unit_data.unit_data import CallingRun
 
 _decode_reports = msgspec.msgpack.Decoder(list[RuleReport]).decode
@@ -24,16 +28,27 @@ _decode_reports = msgspec.msgpack.Decoder(list[RuleReport]).decode
 
 @endpoint("POST", rule_reports.PATH, body=bytes)
 async def report_rules(context: ApiContext, http: Http) -> Response:
-    """Store the status, alarms or exit of several rules, each under its own token, in MessagePack."""
+    """Store the status, alarms or exit of several rules, or return their facts, in MessagePack. Each has its token."""
     try:
         reports = _decode_reports(await content(http, rule_reports.BYTES_MAX))
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise Refused(f"cannot read the request body: {error}", code="bad_body") from None
-    if any(report.alarms for report in reports):  # together, so that their episodes share a sync
+    if any(report.wants_facts for report in reports):
+        facts = await asyncio.to_thread(memory.load, Path(context.home))
+        receipts = [_recall(context, report, facts) for report in reports]
+    elif any(report.alarms for report in reports):  # together, so that their episodes share a sync
         receipts = await asyncio.gather(*(_store(context, report) for report in reports))
     else:
         receipts = [await _store(context, report) for report in reports]
     return Response(msgspec.msgpack.encode(receipts), media_type="application/octet-stream")
+
+
+def _recall(context: ApiContext, report: RuleReport, facts: Mapping[str, dict[str, str]]) -> RuleReceipt:
+    with suppress(Denied):
+        unit = context.controller.state.unit(context.unit_data.tokens.run_for_token(report.token).instance)
+        if unit is not None and unit.stage is not None:
+            return RuleReceipt(facts=facts.get(unit.stage.position_name(unit.app, unit.name), {}))
+    return RuleReceipt()
 
 
 async def _store(context: ApiContext, report: RuleReport) -> RuleReceipt:
