@@ -1,4 +1,4 @@
-"""Freezes a real worker or broker at one step of a tick or a lane of rules, so that a test can kill it or cut the power there.
+"""Freezes a real worker or broker at one step of a commit, so that a test can kill it or cut the power there.
 
     freezer = Freezer(directory)       start the processes with `freezer.environment`
     freezer.arm("prepared")            the next round in which enough stages have input stops there with SIGSTOP
