@@ -2,7 +2,8 @@
 
 Run `python scripts/generate.py`. `tests/tidy/test_manual.py` fails if a page is outdated. A hand-written page includes
 a table with `<!-- generated: NAME -->` and `<!-- end generated -->`. NAME is a key of `TABLES`, or selects the options
-of connectors, as in `options of source mqtt, target mqtt`.
+of connectors, as in `options of source mqtt, target mqtt`. `… without source http` omits the options that the page has
+already listed for that connector.
 """
 
 import ast
@@ -56,14 +57,22 @@ def conditions_table() -> str:
     return kinds_table(docstrings)
 
 
-def options_table(connectors: str) -> str:
-    """Each option of the connectors once; `connectors` is a list such as `source mqtt, target mqtt`."""
-    rows = []
-    for role, scheme in map(str.split, connectors.split(",")):
-        for name, option in CONNECTORS[role][scheme].options.items():
-            if isinstance(option, Option):
-                rows.append((f"`{name}`", option.default, option.meaning))
+def options_table(selection: str) -> str:
+    """Each option of the connectors once; `selection` is a list such as `source mqtt, target mqtt`."""
+    connectors, _, listed = selection.partition(" without ")
+    omitted = option_rows(listed) if listed else []
+    rows = [row for row in option_rows(connectors) if row not in omitted]
     return table(("Option", "Default", "Meaning"), dict.fromkeys(rows))
+
+
+def option_rows(connectors: str) -> list[tuple[str, str, str]]:
+    """The name, default and meaning of each option of the listed connectors."""
+    return [
+        (f"`{name}`", option.default, option.meaning)
+        for role, scheme in map(str.split, connectors.split(","))
+        for name, option in CONNECTORS[role][scheme].options.items()
+        if isinstance(option, Option)
+    ]
 
 
 def guarantees_table() -> str:

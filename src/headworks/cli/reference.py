@@ -5,7 +5,8 @@
 
 import inspect
 import sys
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 import click
@@ -15,6 +16,7 @@ from headworks.exit_codes import Exit
 
 COMMANDS_FILE, EXITS_FILE = "docs/reference/command-line.md", "docs/reference/exit-codes.md"
 GLOBAL_OPTIONS = {"--home", "--output", "--json"}  # documented once, at the top
+COMMON_USES_MIN = 3  # an option that this many commands share is described once
 _WRITTEN = "<!-- Written by `python -m headworks.cli.reference .`; edit the commands instead. -->"
 _HEAD = """\
 `hw --help` lists the common commands, `hw help --all` lists all of them, and `hw help COMMAND` describes one.
@@ -36,37 +38,68 @@ is the API response. Its `schema` field identifies the format, which changes onl
 
 **If the system process is unavailable**, `ps`, `status` and `logs` read from the boot process and from disk, mark their
 output as stale and exit with status 69. `down` works normally."""
+_COMMON = "These options mean the same in every command that lists them as common."
 
 
 def command_page() -> str:
     """The page about all commands."""
-    parts = ["# Command line", _WRITTEN, _HEAD]
-    with click.Context(hw, info_name="hw") as context:
-        for heading, group in COMMANDS.items():
-            parts.append(f"## {heading}")
-            for name in group:
-                command = hw.get_command(context, name)
-                assert command is not None
-                parts += _sections(command, click.Context(command, parent=context, info_name=name))
+    root = click.Context(hw, info_name="hw")
+    subjects = {heading: list(_contexts(root, names)) for heading, names in COMMANDS.items()}
+    common = _common_options([context.command for contexts in subjects.values() for context in contexts])
+    parts = ["# Command line", _WRITTEN, _HEAD, "## Common options", _COMMON, "\n".join(common)]
+    for heading, contexts in subjects.items():
+        parts.append(f"## {heading}")
+        for context in contexts:
+            parts += _section(context, common)
     return "\n\n".join(parts) + "\n"
 
 
-def _sections(command: click.Command, context: click.Context) -> Iterator[str]:
-    words = [_argument(param) for param in command.params if isinstance(param, click.Argument)]
-    yield f"### `{' '.join([context.command_path, *words])}`"
-    yield _text(command)
-    options = [
+def _contexts(parent: click.Context, names: Iterable[str]) -> Iterator[click.Context]:
+    """The contexts of a group's named commands, each followed by those of its subcommands."""
+    assert isinstance(parent.command, click.Group)
+    for name in names:
+        command = parent.command.get_command(parent, name)
+        assert command is not None
+        context = click.Context(command, parent=parent, info_name=name)
+        yield context
+        if isinstance(command, click.Group):
+            yield from _contexts(context, command.list_commands(context))
+
+
+def _options(command: click.Command) -> list[click.Option]:
+    return [
         param
         for param in command.params
         if isinstance(param, click.Option) and not param.hidden and not GLOBAL_OPTIONS & set(param.opts)
     ]
-    if options:
-        yield "\n".join(["| option | description |", "|---|---|", *map(_row, options)])
-    if isinstance(command, click.Group):
-        for name in command.list_commands(context):
-            subcommand = command.get_command(context, name)
-            assert subcommand is not None
-            yield from _sections(subcommand, click.Context(subcommand, parent=context, info_name=name))
+
+
+def _common_options(commands: Iterable[click.Command]) -> list[str]:
+    """The entries of the options that many commands share. Of several meanings of a name, only the most frequent."""
+    uses = Counter((_name(option), _entry(option)) for command in commands for option in _options(command))
+    entries: dict[str, str] = {}
+    for (name, entry), count in uses.most_common():
+        if count >= COMMON_USES_MIN:
+            entries.setdefault(name, entry)
+    return [entries[name] for name in sorted(entries)]
+
+
+def _section(context: click.Context, common: Sequence[str]) -> Iterator[str]:
+    """The paragraphs about one command, which only name its common options."""
+    command = context.command
+    words = [_argument(param) for param in command.params if isinstance(param, click.Argument)]
+    yield f"### `{' '.join([context.command_path, *words])}`"
+    yield _text(command)
+    entries = {_name(option): _entry(option) for option in _options(command)}
+    lines = [entry for entry in entries.values() if entry not in common]
+    if names := [f"`{name}`" for name, entry in entries.items() if entry in common]:
+        lines.append(f"* [Common](#common-options): {', '.join(names)}")
+    if lines:
+        yield "\n".join(lines)
+
+
+def _name(option: click.Option) -> str:
+    return max(option.opts, key=len)
 
 
 def _argument(argument: click.Argument) -> str:
@@ -77,11 +110,11 @@ def _argument(argument: click.Argument) -> str:
     return (name if argument.required else f"[{name}]") + ("…" if argument.nargs == -1 else "")
 
 
-def _row(option: click.Option) -> str:
-    """The table row of an option. Formatted here because click's own format varies between releases."""
+def _entry(option: click.Option) -> str:
+    """The list item of an option. Formatted here because click's own format varies between releases."""
     metavar = "" if option.is_flag else f" {option.metavar or _metavar(option)}"
     default = f" Default: {option.default}." if option.show_default else ""
-    return f"| `{'`, `'.join(option.opts)}{metavar}` | {option.help}{default} |"
+    return f"* `{'`, `'.join(option.opts)}{metavar}`: {option.help}{default}"
 
 
 def _metavar(option: click.Option) -> str:

@@ -25,25 +25,20 @@ UNIT_EVENTS = {
         "`stop: {command: …}` failed or did not stop the run in time, so the stop signal was sent. Check the command's"
         " output in `hw logs NAME --previous`."
     ),
-    "RunDegraded": "The health check failed. Check the result in `hw why NAME`.",
+    "RunDegraded": "The health check failed.",
     "RunRecovered": "The health check is passing again.",
     "WatchdogMissed": (
         "The run did not send `WATCHDOG=1` in time and is being restarted. Look for the hang in `hw logs NAME "
         "--previous`."
     ),
-    "Waiting": "A start is waiting for a dependency, a pool slot or a backoff delay. Run `hw why NAME`.",
+    "Waiting": "A start is waiting for a dependency, a pool slot or a backoff delay.",
     "LimitReached": (
         "Failures exceeded `restart: {intensity: …}`, so restarts are throttled. Check `hw logs NAME`, fix the cause "
         "and run `hw restart NAME`."
     ),
-    "GaveUp": "The unit will not be restarted again. Check `hw why NAME`, fix the cause and run `hw start NAME`.",
-    "StartSkipped": (
-        "A dependency has failed or is stopped. The unit starts automatically when it recovers. Find the dependency "
-        "with `hw why NAME`."
-    ),
-    "StartDropped": (
-        "A pending start timed out or was cancelled. Check `hw why NAME`; use `hw run NAME` if the run is still needed."
-    ),
+    "GaveUp": "The unit will not be restarted again. Fix the cause and run `hw start NAME`.",
+    "StartSkipped": "A dependency has failed or is stopped. The unit starts automatically when it recovers.",
+    "StartDropped": "A pending start timed out or was cancelled. Use `hw run NAME` if the run is still needed.",
     "UnitRemoved": "The unit was removed from the configuration and its last run has ended.",
     "FilesIgnored": (
         "Files in `watch:` changed more often than `restart: {intensity: …}` allows, so the change was ignored. "
@@ -57,10 +52,7 @@ SCHEDULE_EVENTS = {
     "ScheduleSkipped": (
         "A scheduled run was skipped. Use `hw run NAME` if it is still needed, and review `overlap:` and `missed:`."
     ),
-    "FinishMissed": (
-        "A task missed its `finish_by:` deadline. Check `hw why NAME` and `hw logs NAME`; use `hw run NAME` if it has "
-        "not started."
-    ),
+    "FinishMissed": "A task missed its `finish_by:` deadline. Use `hw run NAME` if it has not started.",
     "FinishedLate": "A task finished after its deadline.",
     "DataFired": "New records or files triggered a run.",
     "TopicReplaced": (
@@ -75,7 +67,7 @@ SCHEDULE_EVENTS = {
 REQUEST_EVENTS = {
     "Requested": "A user or program requested a change.",
     "RequestDone": "The request completed.",
-    "RequestFailed": "The request failed. Run `hw requests` and `hw why NAME`.",
+    "RequestFailed": "The request failed. Run `hw requests`.",
     "RequestCut": (
         "The request was dropped to break a loop of requests triggering each other. Find the loop with `hw requests "
         "--tree` and fix the trigger."
@@ -127,10 +119,10 @@ PLATFORM_EVENTS = {
 }
 
 HEALTH_EVENTS = {
-    "HealthDegraded": "A component works but needs attention. Run `hw health`.",
-    "HealthFailed": "A component has failed or is about to. Run `hw health`.",
+    "HealthDegraded": "A component works but needs attention.",
+    "HealthFailed": "A component has failed or is about to.",
     "HealthRecovered": "A component is healthy again.",
-    "HealthUnknown": "A component's state cannot be determined. Run `hw health`.",
+    "HealthUnknown": "A component's state cannot be determined.",
     "ShareApplied": "This node's assignment changed: an instance of a cluster app moved to or from it.",
     "ShareRefused": (
         "This node rejected its assignment because the cluster store was lost or restored, or contains data from a "
@@ -150,8 +142,8 @@ HEALTH_EVENTS = {
 
 ALERT_EVENTS = {
     "AlertRaised": (
-        "A problem has lasted for `alerts: {after: …}`, or a unit has failed permanently. Check `hw why NAME`, and "
-        "acknowledge with `hw alert ack NAME`."
+        "A problem has lasted for `alerts: {after: …}`, or a unit has failed permanently. Acknowledge it with `hw alert"
+        " ack NAME`."
     ),
     "AlertRepeated": "The alert is still open and unacknowledged, or its silence has ended.",
     "AlertTaken": "The alert was acknowledged, or the acknowledgement was withdrawn.",

@@ -42,8 +42,17 @@ def test_reference_pages_match_the_command_help() -> None:
 
 def test_the_reference_describes_each_option_and_uses_consistent_argument_names() -> None:
     page = command_page()
-    assert "| None" not in page
+    assert "`: None" not in page
     assert "### `hw backfill NAME FROM [TO]`" in page and "### `hw send NAME KIND [KEY=VALUE]…`" in page
+
+
+def test_the_reference_describes_a_common_option_once_and_its_other_meanings_in_place() -> None:
+    page = command_page()
+    common = page.partition("## Common options")[2].partition("\n## ")[0]
+    assert page.count("Stop waiting after this long") == common.count("Stop waiting after this long") == 1
+    assert "[Common](#common-options): `--timeout`" in page.partition("### `hw down`")[2].partition("###")[0]
+    assert common.count("`--timeout SECONDS`") == 1
+    assert "`--timeout SECONDS`: Retry failed" in page.partition("### `hw alert mail`")[2].partition("###")[0]
 
 
 def test_errors_have_their_documented_exit_codes() -> None:

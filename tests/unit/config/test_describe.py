@@ -12,7 +12,7 @@ import pytest
 from headworks.config import Checks, explain, json_schema, load
 from headworks.config.reading.diagnostics import Report
 from headworks.config.reading.yaml_nodes import MappingNode, plain, read
-from headworks.config.schema.describe import generated, takes
+from headworks.config.schema.describe import generated
 from headworks.config.schema.field_lookup import fields_of, section_of
 from headworks.config.schema.platform import Application, Platform
 from headworks.config.schema.section import Section
@@ -180,8 +180,8 @@ def test_the_reference_covers_every_key() -> None:
     page = generated()["docs/reference/configuration.md"]
     for shape in SHAPES:
         for name, field in fields_of(shape).items():
-            rows = [row for row in page.splitlines() if row.startswith(f"| `{name}` |")]
-            assert any(row.endswith(f"| {field.description} |") for row in rows), f"{shape.__name__}.{name}"
+            rows = [row for row in page.splitlines() if row.startswith(f"* `{name}`")]
+            assert any(row.endswith(f": {field.description}") for row in rows), f"{shape.__name__}.{name}"
 
 
 def test_required_keys_are_marked() -> None:
@@ -189,9 +189,8 @@ def test_required_keys_are_marked() -> None:
     for shape in SHAPES:
         for name, field in fields_of(shape).items():
             if field.is_required():
-                optional = f"| `{name}` | {takes(field)} |  | {field.description} |"
-                assert optional not in page, f"`{name}` ({shape.__name__}) looks optional"
-    assert "| `time` | string | required |" in page
+                assert f"; required): {field.description}" in page, f"`{name}` ({shape.__name__}) looks optional"
+    assert "* `time` (string; required): " in page and "* `timeout` (duration; default `1s`): " in page
     assert "\n  required" in explain("tasks.load.finish_by.time") and "required" not in explain("tasks.load.timeout")
 
 

@@ -4,9 +4,11 @@
 """
 
 import sys
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from headworks.config.importers.formats import FORMATS
+from headworks.config.importers.keys import Key
 
 PAGE_FILE = "docs/reference/import-keys.md"
 
@@ -20,11 +22,26 @@ def page() -> str:
         "that has no equivalent. For the procedure, see [Migrating](../programs/migrating.md).",
     ]
     for supported in FORMATS:
-        rows = [
-            f"| `{key.path}` | {f'`{key.becomes}`' if key.becomes else '—'} | {key.remark} |" for key in supported.keys
-        ]
-        parts += [f"## {supported.name}", "\n".join(["| Key | Headworks key | Notes |", "|---|---|---|", *rows])]
+        parts += [f"## {supported.name}", *_tables(supported.keys)]
     return "\n\n".join(parts) + "\n"
+
+
+def _tables(keys: Iterable[Key]) -> Iterator[str]:
+    """The keys that have an equivalent, and then the others. Keys with the same outcome share a row."""
+    paths: dict[tuple[str, str], list[str]] = {}
+    for key in keys:
+        paths.setdefault((key.becomes, key.remark), []).append(f"`{key.path}`")
+    converted, dropped = [], []
+    for (becomes, remark), names in paths.items():
+        if becomes:
+            note = f" ({remark})" if remark else ""
+            converted.append(f"| {', '.join(names)} | `{becomes}`{note} |")
+        else:
+            dropped.append(f"* {', '.join(names)}: {remark}")
+    yield "\n".join(["| Key | Becomes |", "|---|---|", *converted])
+    if dropped:
+        yield "These have no equivalent:"
+        yield "\n".join(dropped)
 
 
 if __name__ == "__main__":

@@ -7,6 +7,7 @@ Read next: `platform.py`.
 """
 
 import json
+import re
 import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -218,6 +219,8 @@ def default_text(field: FieldInfo) -> str:
         return size_text(value)
     if isinstance(value, bool):
         return str(value).lower()
+    if isinstance(value, list):
+        return f"[{', '.join(value)}]"
     if isinstance(value, tuple):
         return f"{value[0]} in {duration_text(value[1])}"
     return f"{value:g}" if isinstance(value, float) else str(value)
@@ -266,7 +269,7 @@ def kind_text(annotation: Any, kinds: Iterable[Any] = ()) -> str:
     kinds = [*getattr(annotation, "__metadata__", ()), *kinds]
     if short := next((form for form in map(_short_form, kinds) if form is not None), None):
         annotation = short
-    words = choices(annotation)
+    words = [word.lower() if word in ("True", "False") else word for word in choices(annotation) if word]
     texts = [words[0] if len(words) == 1 else f"one of {', '.join(words)}"] if words else []
     for arm in union_members(annotation):
         if get_origin(arm) is not Literal:
@@ -367,7 +370,7 @@ def page() -> str:
         ("App files", Application, Platform),
         ("Services and tasks", Unit, None),
         ("`env_file`", EnvFile, None), ("`trigger`", Trigger, None), ("`trigger.data`", DataTrigger, None),
-        ("`trigger.file`", FileTrigger, None), ("`trigger.clock`", Clock, None),
+        ("`trigger.file`", FileTrigger, DataTrigger), ("`trigger.clock`", Clock, None),
         ("`depends_on.*`", Dependency, None),
         ("`calendar`", Hours, None), ("`ready`", Ready, None), ("`health`", Health, None),
         ("`restart`", Restart, None), ("`stop`", Stop, None), ("`logs`", Logs, None),
@@ -382,20 +385,32 @@ def page() -> str:
         ("Stage keys", Stage, Service), ("`state`", StageState, None), ("`writable.*`", Writable, None),
     )  # fmt: skip
     for title, section, without in sections:
-        known = fields_of(without) if without else {}
-        inherited = {_row(name, field) for name, field in known.items()}
-        rows = [row for name, field in fields_of(section).items() if (row := _row(name, field)) not in inherited]
         level = "###" if title.startswith("`") else "##"
-        parts.append(
-            f"{level} {title}\n\n{cleandoc(section.__doc__ or '')}\n\n"
-            "| Key | Type | Default | Description |\n|---|---|---|---|\n" + "\n".join(rows)
-        )
+        parts += [f"{level} {title}", cleandoc(section.__doc__ or ""), *_keys(section, without)]
     return "\n\n".join([*parts, _TAIL]) + "\n"
 
 
-def _row(name: str, field: FieldInfo) -> str:
-    text = "required" if field.is_required() else f"`{default}`" if (default := default_text(field)) else ""
-    return f"| `{name}` | {takes(field)} | {text} | {field.description} |"
+def _keys(section: type[Section], without: type[Section] | None) -> Iterator[str]:
+    """The list of a section's keys, except for those that it shares with the section `without`."""
+    inherited = {_entry(name, field) for name, field in fields_of(without).items()} if without else set()
+    entries = {name: _entry(name, field) for name, field in fields_of(section).items()}
+    yield "\n".join(entry for entry in entries.values() if entry not in inherited)
+    if section is FileTrigger:  # its heading does not imply the shared keys, unlike those of the units
+        shared = [f"`{name}`" for name, entry in entries.items() if entry in inherited]
+        yield f"These keys work as in [`trigger.data`](#triggerdata): {', '.join(shared)}."
+
+
+def _entry(name: str, field: FieldInfo) -> str:
+    """The list item of a key, with its type in the notation that the page explains."""
+    kind = takes(field).replace("map of names to ", "map of ").replace("one of ", "")
+    kind = re.sub(r"^(string|integer)(?: or|,) list of \1\b", r"\1s", kind)
+    kind = re.sub(r" from (\d\S*) to ", r" \1–", kind)
+    if field.is_required():
+        kind += "; required"
+    elif default := default_text(field):
+        kind += f"; default `{default}`"
+    label = f"`{name}`" if kind == "string" else f"`{name}` ({kind})"
+    return f"* {label}: {field.description}"
 
 
 _HEAD = """# Configuration
@@ -404,7 +419,7 @@ _HEAD = """# Configuration
 
 This page lists every key of `platform.yaml` and `app.yaml`. For a commented example, see
 [examples/reference/platform.yaml](../../examples/reference/platform.yaml). To look up a key on the command line, run
-`hw explain services.*.restart`.
+`hw explain services.*.restart`. A key takes a string, unless another [type](#value-types) or its values follow it.
 
 Editors with JSON Schema support can validate the file and complete its keys. Save the schema next to the file with
 `hw explain --json-schema > platform.schema.json`, and start `platform.yaml` with the line
@@ -418,6 +433,8 @@ _TAIL = """## Value types
 * **boolean**: `true` or `false`.
 * **times and dates**: `06:30`, `22:15:30`, `2026-12-25`. Quotes are optional.
 * **string**: any scalar, taken literally. `1.10`, `no` and `22:22` need no quotes.
+* **strings**, **integers**: one value, or a list of them.
+* **map**: the keys that its own section lists. A **map of** a type has names that you choose.
 
 ## Variables
 

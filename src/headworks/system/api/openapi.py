@@ -9,7 +9,7 @@ from starlette.responses import Response
 
 import headworks
 from headworks.system.api.context import ApiContext
-from headworks.system.api.endpoints import Http, endpoint, endpoints
+from headworks.system.api.endpoints import Endpoint, Http, endpoint, endpoints
 from headworks.system.api.request_body import is_for_units
 from headworks.system.api.shapes import ErrorShape
 
@@ -79,15 +79,23 @@ def _parameter(name: str, location: str, kind: str) -> dict[str, Any]:
 
 
 def reference() -> str:
-    """Render the table of docs/reference/api.md. The unit API is described in docs/reference/unit-api.md."""
-    rows = []
+    """Render the tables of docs/reference/api.md, without the unit API and the requests between nodes."""
+    with_token = ["### With a token or on the socket\n", "| Request | Role | Description |", "|---|---|---|"]
+    socket_only = ["\n### Only on the socket\n", "| Request | Description |", "|---|---|"]
     for declared in endpoints():
-        if not is_for_units(declared.path):
-            more = [f"body `{declared.body.__name__}`"] if declared.body is not None else []
-            more += [", ".join(f"`{name}`" for name in declared.query)] if declared.query else []
-            roles = " or ".join(declared.roles) + (" (console)" if declared.is_in_console else "")
-            rows.append(
-                f"| `{declared.method} {_KIND.sub('}', declared.path)}` | {declared.summary} | {'; '.join(more)} "
-                f"| {roles} |\n"
-            )
-    return f"| call | answers | takes | role |\n|---|---|---|---|\n{''.join(rows)}"
+        if declared.is_in_console:
+            with_token.append(f"| {_request(declared)} | {' or '.join(declared.roles)} | {declared.summary} |")
+        elif not is_for_units(declared.path) and not _is_between_nodes(declared):
+            socket_only.append(f"| {_request(declared)} | {declared.summary} |")
+    return "\n".join([*with_token, *socket_only])
+
+
+def _request(declared: Endpoint) -> str:
+    """The method and path of an endpoint, followed by its query parameters."""
+    request = f"`{declared.method} {_KIND.sub('}', declared.path)}`"
+    names = [f"`{name}`" for name in declared.query]
+    return f"{request} ({', '.join(names)})" if names else request
+
+
+def _is_between_nodes(declared: Endpoint) -> bool:
+    return declared.path.startswith("/v1/nodes/") and (declared.nodes or declared.edges or declared.guests)

@@ -82,9 +82,9 @@ METRICS = {
 
 
 def reference() -> str:
-    """The table of docs/reference/metrics.md."""
-    rows = "".join(f"| `{name}` | {kind} | {help_text} |\n" for name, (kind, help_text) in METRICS.items())
-    return f"| metric | type | description |\n|---|---|---|\n{rows}"
+    """The table of docs/reference/metrics.md. A name implies its type, because only counters end in `_total`."""
+    rows = "".join(f"| `{name}` | {help_text} |\n" for name, (_, help_text) in METRICS.items())
+    return f"| Metric | Description |\n|---|---|\n{rows}"
 
 
 @endpoint("GET", "/metrics", role="admin")
