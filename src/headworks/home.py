@@ -2,7 +2,7 @@
 
     home / Layout.SYSTEM_LOG    f"{home}/{Layout.SYSTEM_LOG}"
 
-All names are relative to the home. docs/contributors/formats/home.md has the same list. `hwboot` imports nothing of
+All names are relative to the home. docs/contributors/formats/home.md has an overview. `hwboot` imports nothing of
 this package, so it repeats the few names that it needs. `client/find_home.py` selects the home for a command.
 """
 

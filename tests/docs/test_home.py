@@ -6,12 +6,14 @@ from headworks.home import Layout
 from support.docs import ROOT
 
 
-def test_the_home_page_lists_every_file_and_directory() -> None:
+def test_the_home_page_agrees_with_the_layout() -> None:
     source = (ROOT / "src/headworks/home.py").read_text("utf-8")
     names = re.findall(r'^    [A-Z_]+ = "(.+)"  # (.+)$', source, re.MULTILINE)
     page = (ROOT / "docs/contributors/formats/home.md").read_text("utf-8")
     assert len(names) == source.count(' = "') > 40
-    assert re.findall(r"^\| `([^`]+)` \| (.+) \|$", page, re.MULTILINE) == names
+    rows = re.findall(r"^\| `([^`]+)` \| (.+) \|$", page, re.MULTILINE)
+    assert set(rows) <= set(names)
+    assert {path for path, _ in names if "/" not in path} <= {path for path, _ in rows}
 
 
 def test_boot_uses_the_same_home_file_names() -> None:
