@@ -153,6 +153,7 @@ nav:
       - reference/configuration.md
       - reference/fields.md
       - reference/list-columns.md
+      - reference/imports.md
       - reference/test-files.md
       - reference/connectors.md
       - reference/pipelines.md
@@ -162,6 +163,7 @@ nav:
       - reference/signals.md
       - reference/reports.md
       - reference/rules.md
+      - reference/notifications.md
       - reference/command-line.md
       - reference/remote.md
       - reference/exit-codes.md
