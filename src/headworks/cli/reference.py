@@ -45,7 +45,7 @@ def command_page() -> str:
     """The page about all commands."""
     root = click.Context(hw, info_name="hw")
     subjects = {heading: list(_contexts(root, names)) for heading, names in COMMANDS.items()}
-    common = _common_options([context.command for contexts in subjects.values() for context in contexts])
+    common = _repeated_entries([context.command for contexts in subjects.values() for context in contexts])
     parts = ["# Command line", _WRITTEN, _HEAD, "## Common options", _COMMON, "\n".join(common)]
     for heading, contexts in subjects.items():
         parts.append(f"## {heading}")
@@ -74,7 +74,7 @@ def _options(command: click.Command) -> list[click.Option]:
     ]
 
 
-def _common_options(commands: Iterable[click.Command]) -> list[str]:
+def _repeated_entries(commands: Iterable[click.Command]) -> list[str]:
     """The entries of the options that many commands share. Of several meanings of a name, only the most frequent."""
     uses = Counter((_name(option), _entry(option)) for command in commands for option in _options(command))
     entries: dict[str, str] = {}
