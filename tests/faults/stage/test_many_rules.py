@@ -1,32 +1,53 @@
-"""More rules than one worker holds start on wide devices, and survive a kill of their workers."""
+"""Many rules on 60,000 signals start, raise each planted alarm, and survive kills of their worker."""
 
 import json
-import os
-import signal
+import time
 from functools import partial
+from pathlib import Path
+from urllib.request import urlopen
 
+import psutil
 import pytest
 
+from headworks.client import Client
+from headworks.home import Layout
 from headworks.host.stage_workers import worker_of
+from headworks.signals.table import SNAPSHOT_NAME
 from headworks.stage.kafka.fetch_buffer import read_until
-from headworks.stage.worker import RULES_MAX
 from headworks.streams.address import bootstrap_of
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import END, KafkaClient
 from support.cli import Site, site
+from support.ports import free_port
 from support.sizes import size
-from support.stages import produce
-from support.waiting import wait_for
+from support.waiting import TIMEOUT_S, wait_for
 
-RULES = size("MANY_RULES", RULES_MAX + 10)
+RULES, KILLS = size("MANY_RULES", 200), size("MANY_RULES_KILLS", 2)
 DEVICES, FIELDS = 300, 200
+PATIENCE_S = TIMEOUT_S + RULES / 2
+THREADS_MAX = 10
+UNWATCHED = f"f{FIELDS - 1}".encode()
 
 
-def poll(address: str, violating: range) -> None:
-    """Report all devices. Those with these numbers violate the rules that watch them."""
-    healthy = {f"f{number}": 1 for number in range(FIELDS)}
-    readings = [{"key": f"d{n}", **healthy, f"f{n % FIELDS}": 99 if n in violating else 1} for n in range(DEVICES)]
-    produce(address, "raw", readings)
+def planted(number: int) -> tuple[str, str]:
+    """The device and the field on which a rule fires."""
+    return f"d{number % DEVICES}", f"f{number % (FIELDS - 1)}"
+
+
+def rule(number: int) -> dict[str, str]:
+    """Half of the rules watch all devices, and fire only on their own value."""
+    device, field = planted(number)
+    if number % 2:
+        return {"topic": "raw", "key": device, "when": f"{field} > 90"}
+    return {"topic": "raw", "when": f"{field} > {100 + number} and {field} < {102 + number}"}
+
+
+def poll(port: int, *, is_violating: bool) -> None:
+    readings = {f"d{n}": {"id": f"d{n}"} | {f"f{field}": 1 for field in range(FIELDS)} for n in range(DEVICES)}
+    for number in range(RULES) if is_violating else ():
+        device, field = planted(number)
+        readings[device][field] = 101 + number
+    urlopen(f"http://127.0.0.1:{port}/in", json.dumps(list(readings.values())).encode(), PATIENCE_S).close()
 
 
 def transitions(client: KafkaClient, topic: str) -> list[tuple[str, str]]:
@@ -36,34 +57,62 @@ def transitions(client: KafkaClient, topic: str) -> list[tuple[str, str]]:
     return [(record["subject"], record["state"]) for record in records]
 
 
-def assert_transitions(address: str, *states: str) -> None:
-    with connect(address) as client:
+def assert_transitions(here: Site, states: list[str]) -> None:
+    with connect(bootstrap_of(str(here.home), "embedded")) as client:
         for number in range(RULES):
             read = partial(transitions, client, f"alerts.r{number}")
-            wait_for(lambda read=read: len(read()) >= len(states), f"the transitions of r{number}")
-            assert read() == [(f"d{number % DEVICES}", state) for state in states]
+            wait_for(
+                lambda read=read: len(read()) >= len(states), f"the transitions of r{number}", timeout_s=PATIENCE_S
+            )
+            assert read() == [(planted(number)[0], state) for state in states]
 
 
-def placeholders(here: Site) -> dict[str, int]:
-    return {name: unit["pid"] for name, unit in here.units().items()}
+def process_of_rules(here: Site) -> psutil.Process:
+    """After a few kills, their stage leaves the worker."""
+    (pid,) = {unit["pid"] for name, unit in here.units().items() if name.startswith("alert-")}
+    return psutil.Process(worker_of(pid) or pid)
+
+
+def open_alarms(here: Site) -> int:
+    return sum(condition["kind"] == "rule" for condition in Client(here.home).platform()["conditions"])
+
+
+def files_with_signals(home: Path, since: float) -> set[str]:
+    """The files outside archives that were written since a time, and name a field that no rule watches."""
+    paths = (path for path in home.rglob("*") if path.is_file() and path.stat().st_mtime > since)
+    return {
+        path.relative_to(home).as_posix()
+        for path in paths
+        if path.suffix != ".parquet" and UNWATCHED in path.read_bytes()
+    }
 
 
 @pytest.mark.slow
-def test_each_alarm_is_raised_and_ended_once_across_a_kill() -> None:
-    rules = "".join(
-        f"    r{n}: {{topic: raw, key: d{n % DEVICES}, when: f{n % DEVICES % FIELDS} > 90}}\n" for n in range(RULES)
-    )
+@pytest.mark.timeout(PATIENCE_S * (2 + KILLS))
+def test_each_alarm_is_raised_and_ended_once_across_kills() -> None:
+    source = {"from": "webhook:/in", "listen": {"http": f"tcp://127.0.0.1:{(port := free_port())}"}, "to": "raw"}
+    settings = {
+        "topics": {"raw": {"history": "30d"}},
+        "stages": {"devices": source | {"fields": {"key": "id", "*": "float64"}}},
+        "alerts": {"rules": {f"r{number}": rule(number) for number in range(RULES)}},
+    }
     with site() as here:
-        here.up("topics: {raw: {}}\nalerts:\n  rules:\n" + rules)
-        address = bootstrap_of(str(here.home), "embedded")
-        pids = placeholders(here)
-        workers = set(map(worker_of, pids.values()))
-        poll(address, range(RULES))
-        assert_transitions(address, "firing")
-        assert set(map(worker_of, pids.values())) == workers
-        poll(address, range(0))
-        for worker in workers:
-            os.kill(worker, signal.SIGKILL)
-        poll(address, range(RULES))
-        assert_transitions(address, "firing", "resolved", "firing")
-        assert placeholders(here) == pids
+        here.write("".join(f"{key}: {json.dumps(value)}\n" for key, value in settings.items()))
+        here.hw("up", str(here.folder), "--wait", timeout_s=PATIENCE_S).good()
+        first, began_at = process_of_rules(here), time.time()
+        poll(port, is_violating=True)
+        assert_transitions(here, states := ["firing"])
+        wait_for(lambda: open_alarms(here) == RULES, "the conditions", timeout_s=PATIENCE_S)
+        assert process_of_rules(here) == first
+        wait_for(lambda: first.num_threads() <= THREADS_MAX, "one lane", timeout_s=PATIENCE_S)
+        own_files = (f"{Layout.TOPICS}/raw-0/", Layout.REDO_LOG, Layout.STAGE_WORKERS)
+        others = {name for name in files_with_signals(here.home, began_at) if not name.startswith(own_files)}
+        assert others <= {f"{Layout.STORE_FOLDER}/{SNAPSHOT_NAME}"}
+        for _ in range(KILLS):
+            victim = process_of_rules(here)
+            poll(port, is_violating=False)
+            victim.kill()
+            poll(port, is_violating=True)
+            states += ["resolved", "firing"]
+            assert_transitions(here, states)
+        wait_for(lambda: open_alarms(here) == RULES, "the conditions", timeout_s=PATIENCE_S)
