@@ -49,7 +49,7 @@ class Layout:
     OUTBOUND_SETTINGS = "runtime/outbound/settings.json"  # the applied `outbound:`, for stages and commands
     UNIT_USERS = "runtime/unit-users"  # the users of units, whom the platform's listeners admit
     UNIT_PYTHON = "runtime/python"  # the virtual environment of `python` in units
-    STAGE_WORKERS = "runtime/workers"  # the sockets, FIFOs (`doors`) and frames of the processes that stages share
+    STAGE_WORKERS = "runtime/workers"  # the sockets, FIFOs (`doors`), frames and `rules` of shared processes
     SEEN_FILES = "runtime/files"  # the files that have already triggered a task, once there are many
     RUN_RECORDS = "runtime/records"  # the input records of each running task
     ARCHIVES = "runtime/backup/system"  # `TIME` for each run of `hw rotate-events`

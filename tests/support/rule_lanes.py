@@ -40,7 +40,9 @@ class RulesByHand(lanes.Lanes):
         """The test takes its steps."""
 
     def start(self, name, stage):
-        self.add(run := RuleRun(launch_of(name, stage)))
+        run = RuleRun(launch_of(name, stage))
+        run.assemble()
+        self.add(run)
         return run
 
     def rule(self, name, when="n > 5", topic="in", **settings):

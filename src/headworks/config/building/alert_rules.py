@@ -1,6 +1,7 @@
 """Expands each alert rule, and each trigger with a per-key `absent`, into a stage and the topic of its transitions.
 
-Such a stage is supervised, placed, monitored and backed up like any other. Read next: `stage/alarms/alert_rule.py`.
+Such a stage is supervised, placed, monitored and backed up like any other, but has no process of its own.
+Read next: `system/runs/rule_stages.py`, `stage/alarms/`.
 """
 
 import re

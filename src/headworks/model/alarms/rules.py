@@ -1,4 +1,4 @@
-"""Alert rules on data. Each runs as a stage that reports its alarms to the system process. Pure.
+"""Alert rules on data. Each is a unit that reports its alarms to the system process. Pure.
 
 Read next: `config/building/alert_rules.py`, `stage/alarms/alert_rule.py`.
 """

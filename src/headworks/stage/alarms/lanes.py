@@ -6,11 +6,12 @@ from collections.abc import Callable, Sequence
 from contextvars import copy_context
 from math import inf
 
+from headworks.foundation.durations import backoff_s
 from headworks.stage.alarms.alarm_reports import Post
 from headworks.stage.alarms.lane import Lane, is_near
 from headworks.stage.alarms.rule_run import RuleRun
 
-GATHER_S = 2.0  # while a lane is opening, further rules gather for the next
+GATHER_S = 2.0  # for which further rules gather while a lane is opening; it doubles with each such lane
 STUCK_S = 1.0  # beyond its allowance, after which the others leave a rule that is still in its turn
 
 
@@ -50,7 +51,7 @@ class Lanes:
                     lane.set_aside()
             stopped = [run for run in self._waiting if run.stopping.is_set()]
             due = [run for run in self._waiting if run.retry_at <= now and not run.stopping.is_set()]
-            if self._is_gathering(now):
+            if now < self._gathers_until:
                 due = []
             for run in (*stopped, *due):
                 del self._waiting[run]
@@ -60,8 +61,10 @@ class Lanes:
         for run in stopped:
             run.end()
 
-    def _is_gathering(self, now: float) -> bool:
-        return now < self._opened_at + GATHER_S and any(lane.runs and not lane.positions for lane in self.lanes)
+    @property
+    def _gathers_until(self) -> float:
+        opening = sum(bool(lane.runs and not lane.positions) for lane in self.lanes)
+        return self._opened_at + backoff_s(opening, GATHER_S, inf) if opening else -inf
 
     @property
     def due_at(self) -> float:
@@ -69,8 +72,7 @@ class Lanes:
         now = time.monotonic()
         with self.lock:
             retry_at = min((run.retry_at for run in self._waiting), default=inf)
-            if self._is_gathering(now):
-                retry_at = max(retry_at, self._opened_at + GATHER_S)
+            retry_at = max(retry_at, min(self._gathers_until, now + STUCK_S))
             is_working = self._was_active or any(lane.turn is not None for lane in self.lanes)
             return min(retry_at, now + STUCK_S if is_working else inf)
 

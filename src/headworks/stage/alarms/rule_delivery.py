@@ -118,6 +118,7 @@ class RuleDelivery(StatefulDelivery):
         """Fence the rule's previous run, and load its position and state."""
         self._open()
         self._topic_source.offered = dict(self._positions)
+        self._busy_since = None  # while the other rules of its lane open
         self.due_at = 0.0
 
     def suspend(self, error: Error, failures: int) -> None:

@@ -41,7 +41,7 @@ log.addFilter(_divert)
 
 
 class RuleRun:
-    """Create it in the context of the stage. It has a `delivery` unless it has ended at once.
+    """Create it in the context of the stage. It has a `delivery` once it `is_assembled`.
 
     One lane at a time runs it. The stage's own thread only reports it, and sets `stopping`.
     """
@@ -54,15 +54,24 @@ class RuleRun:
         self._sent: tuple[TargetState, str] | None = None  # what the system process has
         self._news: object = None
         self.has_news = True
+        self.is_assembled = False
+        self._fallback = fallback
         self._context = copy_context()
-        self._context.run(self._assemble, launch, fallback)
+        self._context.run(self._enter, launch)
         self._reporting_context = self._context.copy()  # a context can be entered by only one thread
 
-    def _assemble(self, launch: RuleLaunch, fallback: str) -> None:
+    def _enter(self, launch: RuleLaunch) -> None:
         run_variables.set(ChainMap(launch.variables, run_variables.get(os.environ)))  # type: ignore[arg-type]
         run_context.set(RunContext(current_run().unit))
         _log_path.set(launch.log_path)
         self.token = variable("HEADWORKS_TOKEN")
+
+    def assemble(self) -> None:
+        """Create the delivery, or end the run."""
+        self._context.run(self._assemble)
+        self.has_news = True
+
+    def _assemble(self) -> None:
         try:
             spec = settings()
             (rule,) = deliveries_of(spec, 1, self.stopping)
@@ -72,7 +81,8 @@ class RuleRun:
         else:
             assert isinstance(rule, RuleDelivery)
             self.delivery = rule
-            (self._target,) = initial_targets(spec, fallback)
+            (self._target,) = initial_targets(spec, self._fallback)
+            self.is_assembled = True
 
     # --- in its lane
 
@@ -103,7 +113,8 @@ class RuleRun:
 
     def end(self, exit_status: int = 0) -> None:
         """Close the rule for good."""
-        self._context.run(self.delivery.close)
+        if self.is_assembled:
+            self._context.run(self.delivery.close)
         self._context.run(incidents.flush)
         self.exit_status = exit_status
         self.has_news = True
@@ -122,7 +133,6 @@ class RuleRun:
 
     def status(self) -> RuleStatus:
         """Complete only if the system process lacks more than the counts. `confirm` should follow."""
-        self.has_news = False
         rule = self.delivery
         self._target = updated(self._target, rule)
         self._reported = without_counts(self._target), status_line([rule])

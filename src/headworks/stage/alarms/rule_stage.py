@@ -10,7 +10,7 @@ import logging
 import random
 import time
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
 from math import inf
 
@@ -58,9 +58,7 @@ class RuleStage:
         self._woken = PollableEvent()
         self._lanes = Lanes(self._post_alarms, self._woken.set)
         self._runs = dict[str, RuleRun]()
-        self._arrivals = deque[str]()  # the runs that have yet to be assembled
-        self._listed = dict[str, bool]()
-        self._resuming = set[str]()  # the runs that an earlier worker has had
+        self._arrivals = deque[RuleRun]()  # that have yet to be assembled
         self._poll_s = inf
         self._evidence_at = self._report_at = 0.0
         self._exit_status = 0
@@ -78,7 +76,8 @@ class RuleStage:
                 except OSError:  # the user's limit is reached
                     self._poll_s = RETRY_S
                 self._follow_files(self._files)
-                self._resuming = set(self._arrivals) if variable(RESTARTS_VARIABLE) else set()
+                for run in self._arrivals if variable(RESTARTS_VARIABLE) else ():
+                    run.log("the shared worker was restarted; resuming from the last commit")
             while not self._stopping.is_set():
                 watchdog.feed()
                 self._attend()
@@ -111,35 +110,36 @@ class RuleStage:
     # --- starting and stopping rules
 
     def _follow_files(self, files: RuleRuns) -> None:
-        self._listed = listed = files.list()
-        self._arrivals = deque(sorted(listed.keys() - self._runs.keys()))
-        if leaving := [run for name, run in self._runs.items() if listed.get(name, True) and not run.stopping.is_set()]:
-            for run in leaving:
-                run.stopping.set()
+        listed = files.list()
+        for name in sorted(listed.keys() - self._runs.keys()):
+            with suppress(FileNotFoundError):  # its start has failed after all
+                self._add(name, files.launch_of(name))
+        self._request_stops([run for name, run in self._runs.items() if listed.get(name, True)])
+
+    def _add(self, name: str, launch: RuleLaunch) -> None:
+        self._runs[name] = RuleRun(launch, self._fallback)
+        self._arrivals.append(self._runs[name])
+
+    def _request_stops(self, runs: Iterable[RuleRun]) -> None:
+        leaving = [run for run in runs if not run.stopping.is_set()]
+        for run in leaving:
+            run.stopping.set()
+            if not run.is_assembled and run.exit_status is None:
+                run.end()
+        if leaving:
             self._lanes.wake()
 
     def _assemble_arrivals(self) -> None:
         deadline = time.monotonic() + ASSEMBLY_S_MAX
-        while self._files is not None and self._arrivals and time.monotonic() < deadline:
-            name = self._arrivals.popleft()
-            with suppress(FileNotFoundError):  # its start has failed after all
-                run = self._add(name, self._files.launch_of(name))
-                if self._listed[name]:
-                    run.stopping.set()
-                if name in self._resuming:
-                    run.log("the shared worker was restarted; resuming from the last commit")
-
-    def _add(self, name: str, launch: RuleLaunch) -> RuleRun:
-        run = self._runs[name] = RuleRun(launch, self._fallback)
-        if run.exit_status is None:
-            self._lanes.add(run)
-        return run
+        while self._arrivals and time.monotonic() < deadline:
+            if (run := self._arrivals.popleft()).exit_status is None:
+                run.assemble()
+            if run.is_assembled:
+                self._lanes.add(run)
 
     def _stop(self, end_s: float) -> int:
         deadline = time.monotonic() + end_s
-        for run in self._runs.values():
-            run.stopping.set()
-        self._lanes.wake()
+        self._request_stops(self._runs.values())
         while any(run.exit_status is None for run in self._runs.values()) and time.monotonic() < deadline:
             self._woken.clear()
             self._lanes.attend()
@@ -178,8 +178,9 @@ class RuleStage:
         self, runs: Mapping[str, RuleRun], reports: Sequence[RuleReport], receipts: Sequence[RuleReceipt]
     ) -> None:
         for (name, run), report, receipt in zip(runs.items(), reports, receipts, strict=True):
-            if report.status is None:
+            if report.exit_status is not None:
                 del self._runs[name]
+            if report.status is None:
                 continue
             run.confirm(receipt)
             if report.status.target is not None and not receipt.has_target:  # the system process does not know the run
@@ -188,6 +189,8 @@ class RuleStage:
 
 
 def _report_of(run: RuleRun) -> RuleReport:
-    if run.exit_status is None:
-        return RuleReport(run.token, run.status())
-    return RuleReport(run.token, exit_status=run.exit_status)
+    """A rule is ready once its stage reports it, or the last of thousands would exceed the time limit of its start."""
+    run.has_news = False
+    if run.exit_status is not None:
+        return RuleReport(run.token, exit_status=run.exit_status)
+    return RuleReport(run.token, run.status() if run.is_assembled else None)

@@ -44,6 +44,7 @@ class _Stage:
     pid: int
     files: RuleRuns
     rules: set[str] = field(default_factory=set)  # their runs
+    exits: int = 0  # of rules
 
 
 class RuleStages:
@@ -143,7 +144,7 @@ class RuleStages:
         stage = self._by_rule[effect.run]
         with suppress(OSError):
             stage.files.request_stop(effect.run)
-        start_task(self._kill_later(effect.run, self._grace_s(effect)), self._tasks)
+        start_task(self._kill_later(stage, effect.run, self._grace_s(effect)), self._tasks)
 
     def _grace_s(self, effect: End) -> float:
         if effect.signal == "KILL":
@@ -153,10 +154,14 @@ class RuleStages:
         unit = self._controller.state.unit(instance_of(effect.run))
         return STOP_GRACE_S if unit is None else unit.stop.grace_s
 
-    async def _kill_later(self, run: str, grace_s: float) -> None:
-        await asyncio.sleep(grace_s)
-        if (stage := self._by_rule.get(run)) is not None:
-            await self._stop_stage(stage, signal="KILL")
+    async def _kill_later(self, stage: _Stage, run: str, grace_s: float) -> None:
+        """A stage that keeps stopping other rules is only busy."""
+        while run in self._by_rule:
+            exits = stage.exits
+            await asyncio.sleep(grace_s)
+            if run in self._by_rule and stage.exits == exits:
+                await self._stop_stage(stage, signal="KILL")
+                return
 
     async def _stop_stage(self, stage: _Stage, **options: str) -> None:
         with suppress(Error):  # the next connection repeats the stop
@@ -179,6 +184,7 @@ class RuleStages:
         if (stage := self._by_rule.pop(run, None)) is None:
             return
         stage.rules.remove(run)
+        stage.exits += 1
         with suppress(OSError):
             stage.files.remove(run)
         if not stage.rules:

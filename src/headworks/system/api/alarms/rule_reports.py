@@ -57,6 +57,8 @@ async def _store(context: ApiContext, report: RuleReport) -> RuleReceipt:
         caller = context.unit_data.tokens.run_for_token(report.token)
         if report.exit_status is not None and caller.run in context.rule_stages:
             context.rule_stages.record_exit(caller.run, report.exit_status)
+        if report.exit_status is None and context.unit_data.run_of(caller).ready_at is None:
+            context.unit_data.ready(caller)
         has_target = report.status is not None and _store_status(context, caller, report.status)
         if report.alarms is None:
             return RuleReceipt(has_target)
@@ -71,8 +73,6 @@ def _store_status(context: ApiContext, caller: CallingRun, status: RuleStatus) -
         return unit_data.record_rule_counts(caller, status.counts, status.evaluated_s)
     unit_data.record_targets(caller, [status.target])
     unit_data.status(caller, status.line)
-    if unit_data.run_of(caller).ready_at is None:
-        unit_data.ready(caller)
     if status.target.fallback:
         context.rule_stages.record_fallback(caller.run)
     return True
