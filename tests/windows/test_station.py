@@ -23,5 +23,6 @@ def test_the_station_collects_archives_and_raises_its_alarm(windows: WindowsSite
     assert "pump-3" in windows.hw("values", "ls").stdout
     assert "pump-3" in windows.hw("stage", "try", "averages").stdout
     request = json.dumps({"topic": "readings", "history": True, "selection": {"fields": ["level"]}})
-    chart = windows.run(PYTHON, "-m", "headworks.historian.charts", windows.home, "UTC", stdin=f"chart {request}\n" * 5)
+    arguments = "-m", "headworks.historian.charts", windows.home, "UTC", "scratch"
+    chart = windows.run(PYTHON, *arguments, stdin=f"chart {len(request)}\n{request}" * 5)
     assert '"pump-3"' in chart.stdout and '"warning":""' in chart.stdout

@@ -156,9 +156,9 @@ def test_abandoned_requests_free_their_places_and_leave_no_files(plant: Plant) -
             connection.sendall(request.format(path, plant.host, plant.token).encode())
         assert plant.get("/chart?request={}").json == {"archives": ["archive"]}
         assert plant.get("/api/v1/reports/energy.csv").status == 503
-        wait_for(lambda: any(scratch.glob("*")), "temporary files")
+        wait_for(lambda: any(scratch.glob("*/*")), "temporary files")
     wait_for(lambda: plant.get(f"/api/v1/reports/energy.csv?{ONE_DAY}").status == 200, "a free place")
-    wait_for(lambda: not any(scratch.glob("*")), "the removal of temporary files")
+    wait_for(lambda: not any(scratch.glob("*/*")), "the removal of temporary files")
 
 
 @pytest.mark.parametrize(("width", "theme"), [(1400, "light"), (390, "dark")])

@@ -2,7 +2,6 @@
 
 __main__.py       the process that the console starts (`console/charts.py`)
 report_jobs.py    computes reports in the same process, which then has low priority
-kinds.py          the other kinds of requests that it answers
 request.py        the parameters of a chart
 
 A chart of signals, with their validity:

@@ -1,6 +1,6 @@
-"""Answers requests until stdin closes. Arguments: the home and the platform's zone.
+"""Answers the console's requests (`foundation/process_pool.py`). Arguments: the home, the zone and a scratch directory.
 
-Each request is a line with its kind, `chart` or one of `kinds.py`, and its JSON.
+A request is tagged with its kind, `chart`, `report` or `search`, and a response with its HTTP status. Both are JSON.
 
 A request runs for one time slice. If it is unfinished, the response has `pending`, and repeating the request continues
 it. A long scan therefore neither times out nor blocks other viewers, and stops when nobody waits for it.
@@ -10,20 +10,19 @@ import gc
 import re
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
-from pkgutil import resolve_name
 
 import msgspec
 
 from headworks.client import Client
 from headworks.errors import Error, NotFound, Refused, Unavailable
+from headworks.foundation.process_pool import PoolConnection
 from headworks.historian.charts.cache import ExtractCache
 from headworks.historian.charts.downsampling import Downsampler
 from headworks.historian.charts.extraction import Extract
 from headworks.historian.charts.histories import Histories, Location
-from headworks.historian.charts.kinds import KINDS, Responder
 from headworks.historian.charts.request import ChartRequest
 from headworks.historian.charts.topic_scan import TopicScanner
 from headworks.historian.charts.trends import ATTEMPTS_MAX, Response, Trend, as_records
@@ -35,6 +34,8 @@ from headworks.model.specs import PlatformSpec
 from headworks.operations.applied_spec import applied_spec
 from headworks.operations.topics.connection import connected
 lazy from headworks.historian.charts.archive_scan import ArchiveScanner  # `ParquetArchive` has checked the extra
+lazy from headworks.historian.charts.report_jobs import ReportJobs
+lazy from headworks.historian.search.jobs import SignalSearch
 
 SLICE_S, ABANDONED_S = 1.0, 20.0
 SCANS_MAX = 8
@@ -134,6 +135,7 @@ class Charts:
         warnings: list[str],
         rules: Rules,
     ) -> Iterator[Extract]:
+        """The series of the topic, the archive or both, in parts. Adds the archive's gaps to `warnings`."""
         settings = request.selection, self._zone, self._histories.secrets.redactor(), self._cache, rules
         if archive is None:
             with connected(self._client) as (cluster, _):
@@ -167,25 +169,29 @@ def _responses(steps: Steps[Response]) -> Iterator[Response]:
     yield response
 
 
-def main() -> None:
-    """Each response is a line with the HTTP status and the body."""
+def _responder(kind: str, home: Path, zone: str, scratch: Path) -> Callable[[bytes], Response]:
+    if kind == "report":
+        return ReportJobs(home, scratch).respond
+    if kind == "search":
+        return SignalSearch(home).respond
+    return Charts(home, zone).respond
+
+
+def main(home: Path, zone: str, scratch: Path) -> None:
+    """The code for each kind is imported at its first request."""
     gc.set_threshold(500_000)  # records have no cycles, and scanning them is expensive
-    home = Path(sys.argv[1])
-    responders: dict[str, Responder] = {"chart": Charts(home, sys.argv[2])}
-    responders["report"] = resolve_name(KINDS["report"])(home)  # it clears the scratch directory, which all kinds use
-    for line in sys.stdin.buffer:
-        name, _, request = line.partition(b" ")
-        kind = name.decode()
+    connection = PoolConnection()
+    responders = dict[str, Callable[[bytes], Response]]()
+    for kind, request in connection.requests():
         try:
             if kind not in responders:
-                responders[kind] = resolve_name(KINDS[kind])(home)
-            status, response = 200, responders[kind].respond(request)
+                responders[kind] = _responder(kind, home, zone, scratch)
+            status, response = 200, responders[kind](request)
         except (Error, OSError) as cause:
             error = cause if isinstance(cause, Error) else Unavailable(f"cannot load the {kind}: {cause}")
             status, response = error.http_status, error.to_dict()
-        sys.stdout.buffer.write(b"%d %b\n" % (status, msgspec.json.encode(response)))
-        sys.stdout.buffer.flush()
+        connection.send(str(status), msgspec.json.encode(response))
 
 
 if __name__ == "__main__":
-    main()
+    main(Path(sys.argv[1]), sys.argv[2], Path(sys.argv[3]))

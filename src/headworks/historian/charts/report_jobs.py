@@ -1,6 +1,5 @@
 """Computes reports and exports in time slices. `console/reports.py` limits their number and cancels abandoned ones."""
 
-import shutil
 import tempfile
 import time
 from collections.abc import Generator
@@ -15,7 +14,6 @@ from headworks.config.known_secrets import KnownSecrets
 from headworks.errors import Refused
 from headworks.extras import is_installed
 from headworks.foundation.installer import install_command
-from headworks.home import Layout
 from headworks.model.history.reports import ReportSpec
 from headworks.native.programs import lower_priority
 from headworks.operations.applied_spec import applied_spec, report_named
@@ -40,11 +38,10 @@ class ReportJob(msgspec.Struct, frozen=True):
 class ReportJobs:
     """The unfinished reports and exports."""
 
-    def __init__(self, home: Path) -> None:
+    def __init__(self, home: Path, scratch: Path) -> None:
         self._client = Client(home).at_once()
         self._secrets = KnownSecrets(home, lambda: stored_units(home))
-        self._scratch = home / Layout.CONSOLE_SCRATCH
-        shutil.rmtree(self._scratch, ignore_errors=True)  # of a process that was killed
+        self._scratch = scratch
         self._jobs: dict[int, Generator[str, None, bytes]] = {}
         self._has_low_priority = False
 

@@ -9,7 +9,7 @@ connection.py  the simple and extended query protocols
 protocol.py    the bytes of messages
 values.py      PostgreSQL's types, and their text and binary formats
 session.py     splits statements, and runs those that only change the session
-pool.py        starts and kills the workers, and spools their results
+pool.py        runs jobs in the workers, and spools their results
 
 A worker runs one statement at a time in `historian/queries/engine.py`:
 

@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import shutil
 import sys
 from pathlib import Path
 
@@ -25,12 +24,10 @@ async def main(home: Path, spec: SqlSpec, zone: str) -> None:
     on_stop_in_loop(loop, lambda: os._exit(0))
     host, _, port = spec.listen.rpartition(":")
     listener = listen_on(host.strip("[]"), int(port), "sql")
-    scratch = home / Layout.SQL_SCRATCH
-    shutil.rmtree(scratch, ignore_errors=True)
-    scratch.mkdir(exist_ok=True)
+    pool = Pool(home, home / Layout.SQL_SCRATCH)
     notify.send("READY=1")
     notify.pulse(loop.call_later)
-    await Server(home, spec, zone, Pool(home, scratch)).serve(listener)
+    await Server(home, spec, zone, pool).serve(listener)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Runs jobs in worker processes, which start on demand and end when idle.
+"""Runs the jobs of all connections in a pool of worker processes.
 
 A result is spooled before its first row is sent. A failure therefore returns no rows, and a slow client holds neither a
 worker nor a lock on an archive. A worker that is interrupted for any reason is killed.
@@ -6,10 +6,7 @@ worker nor a lock on an archive. A worker that is interrupted for any reason is 
 
 import asyncio
 import io
-import shutil
-import sys
 import tempfile
-from asyncio.subprocess import PIPE, Process
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -18,18 +15,17 @@ from typing import IO, Any
 import msgspec
 
 from headworks.errors import Error, Refused, Unavailable, from_dict
-from headworks.historian.endpoint.protocol import HEADER, message
+from headworks.foundation.process_pool import PooledProcess, ProcessPool
+from headworks.historian.endpoint.protocol import HEADER
 from headworks.historian.endpoint.values import Constant
 from headworks.home import Layout
 
 WORKERS = 2
-IDLE_S = 120.0
 DEADLINE_S = 60.0  # includes the wait for a worker
 RESULT_BYTES_MAX = 128 << 20
 SPOOLED_BYTES_MAX = 512 << 20  # of all connections
 IN_MEMORY_BYTES_MAX = 64 << 10  # of one result
-READY = b"!"  # the first byte from a worker
-JOB, ROWS, OUTCOME = b"J", b"R", b"O"  # the tags of the messages between the pool and a worker
+JOB, ROWS, OUTCOME = "job", "rows", "outcome"  # the tags of the messages between the pool and a worker
 
 
 class Job(msgspec.Struct, frozen=True):
@@ -93,57 +89,12 @@ class Spool:
         self._file = io.BytesIO()
 
 
-class _Worker:
-    def __init__(self, process: Process, scratch: str) -> None:
-        self.process = process
-        self.expiry: asyncio.TimerHandle | None = None
-        self._has_started = False
-        self._cleanup = asyncio.create_task(self._clean_up(scratch))
-
-    async def _clean_up(self, scratch: str) -> None:
-        await self.process.wait()
-        await asyncio.to_thread(shutil.rmtree, scratch, ignore_errors=True)
-
-    async def await_start(self, timeout: asyncio.Timeout) -> None:
-        """Suspend a query's timeout meanwhile. A short one would otherwise kill each new worker before it is ready."""
-        assert self.process.stdout is not None
-        if not self._has_started:
-            clock = asyncio.get_running_loop().time
-            remaining_s = (timeout.when() or 0) - clock()
-            timeout.reschedule(clock() + DEADLINE_S)
-            await self.process.stdout.readexactly(len(READY))
-            timeout.reschedule(clock() + remaining_s)
-            self._has_started = True
-
-    async def run(self, job: Job, spool: Spool) -> Outcome:
-        assert self.process.stdin is not None
-        assert self.process.stdout is not None
-        self.process.stdin.write(message(JOB, msgspec.msgpack.encode(job)))
-        while True:
-            tag, length = HEADER.unpack(await self.process.stdout.readexactly(HEADER.size))
-            body = await self.process.stdout.readexactly(length - 4)
-            if tag == OUTCOME:
-                return msgspec.msgpack.decode(body, type=Outcome)
-            if body:
-                spool.append(body)
-            else:
-                spool.clear()
-
-    def kill(self) -> None:
-        """Unread output would keep the pipe open, and `wait` from returning."""
-        assert self.process.stdout is not None
-        with suppress(ProcessLookupError):
-            self.process.kill()
-        self._draining = asyncio.create_task(self.process.stdout.read())
-
-
 class Pool:
-    """Jobs wait for a worker in the order of their arrival."""
+    """Jobs wait for a worker in the order of their arrival. The pool empties `scratch`, and keeps its files there."""
 
     def __init__(self, home: Path, scratch: Path) -> None:
-        self._command = (sys.executable, "-P", "-m", "headworks.historian.endpoint.worker", str(home))
-        self._slots = asyncio.Semaphore(WORKERS)
-        self._idle: list[_Worker] = []
+        self._workers = ProcessPool("headworks.historian.endpoint.worker", [str(home)], scratch, WORKERS)
+        scratch.mkdir(exist_ok=True)
         self.scratch = scratch
         self.spooled_bytes = 0
 
@@ -152,49 +103,43 @@ class Pool:
         deadline_s = min(timeout_s or DEADLINE_S, DEADLINE_S)
         cause = "other queries kept all workers busy for"
         try:
-            async with asyncio.timeout(deadline_s) as timeout, self._slots:
+            async with asyncio.timeout(deadline_s) as timeout, self._workers.borrow() as worker:
                 cause = "it did not finish within"
-                outcome = await self._run(job, spool, timeout)
+                await _await_start(worker, timeout)
+                outcome = await _exchange(worker, job, spool)
+                if outcome.is_last:
+                    worker.kill()
         except TimeoutError:
             text = f"cannot run the query: {cause} {deadline_s:g} seconds"
             raise Error(text, hint="narrow the time range", sqlstate="57014") from None
+        except EOFError:
+            text = "cannot run the query: its process ended unexpectedly"
+            raise Error(text, hint=f"it may have run out of memory; see {Layout.SQL_LOG} in the home") from None
+        except OSError as error:
+            raise Unavailable(f"cannot start a process for the query: {error.strerror}") from error
         if outcome.error is not None:
             raise from_dict(outcome.error)
         return outcome
 
-    async def _run(self, job: Job, spool: Spool, timeout: asyncio.Timeout) -> Outcome:
-        worker = await self._take()
-        try:
-            await worker.await_start(timeout)
-            outcome = await worker.run(job, spool)
-        except BaseException as error:
-            worker.kill()
-            if isinstance(error, asyncio.IncompleteReadError):
-                text = "cannot run the query: its process ended unexpectedly"
-                raise Error(text, hint=f"it may have run out of memory; see {Layout.SQL_LOG} in the home") from None
-            raise
-        if outcome.is_last:
-            worker.kill()
+
+async def _await_start(worker: PooledProcess, timeout: asyncio.Timeout) -> None:
+    """Suspend a query's timeout while a worker starts. A short one would otherwise kill each new worker."""
+    if worker.is_ready:
+        return
+    clock = asyncio.get_running_loop().time
+    remaining_s = (timeout.when() or 0) - clock()
+    timeout.reschedule(clock() + DEADLINE_S)
+    await worker.await_ready()
+    timeout.reschedule(clock() + remaining_s)
+
+
+async def _exchange(worker: PooledProcess, job: Job, spool: Spool) -> Outcome:
+    await worker.send(JOB, msgspec.msgpack.encode(job))
+    while True:
+        tag, body = await worker.receive()
+        if tag == OUTCOME:
+            return msgspec.msgpack.decode(body, type=Outcome)
+        if body:
+            spool.append(body)
         else:
-            worker.expiry = asyncio.get_running_loop().call_later(IDLE_S, self._retire, worker)
-            self._idle.append(worker)
-        return outcome
-
-    async def _take(self) -> _Worker:
-        """Prefer the worker that was used last, so that a second one can expire."""
-        while self._idle:
-            worker = self._idle.pop()
-            assert worker.expiry is not None
-            worker.expiry.cancel()
-            if worker.process.returncode is None:
-                return worker
-        try:
-            scratch = tempfile.mkdtemp(dir=self.scratch)
-            process = await asyncio.create_subprocess_exec(*self._command, scratch, stdin=PIPE, stdout=PIPE)
-        except OSError as error:
-            raise Unavailable(f"cannot start a process for the query: {error.strerror}") from error
-        return _Worker(process, scratch)
-
-    def _retire(self, worker: _Worker) -> None:
-        self._idle.remove(worker)
-        worker.kill()
+            spool.clear()

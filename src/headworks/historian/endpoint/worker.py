@@ -1,6 +1,5 @@
 """A worker: `python -m headworks.historian.endpoint.worker HOME SCRATCH` runs the jobs on stdin until it closes."""
 
-import os
 import struct
 import sys
 import tempfile
@@ -15,11 +14,12 @@ from headworks.client import Client
 from headworks.client.store_file import stored_units
 from headworks.config.known_secrets import KnownSecrets
 from headworks.errors import Error, Refused, Unavailable
+from headworks.foundation.process_pool import PoolConnection
 from headworks.foundation.redact import Redactor
 from headworks.historian.endpoint import dialect, pool, values
 from headworks.historian.endpoint.catalog import SystemCatalog
 from headworks.historian.endpoint.pool import Job, Outcome
-from headworks.historian.endpoint.protocol import HEADER, binary_flags, data_row, message, unsupported
+from headworks.historian.endpoint.protocol import binary_flags, data_row, unsupported
 from headworks.historian.queries import engine, limits, listing
 from headworks.historian.queries.scan import Scan, TableName
 from headworks.historian.queries.tables import TableCatalog
@@ -51,6 +51,7 @@ class Worker:
         """Every string in the rows and in the outcome is redacted."""
         redactor = self._secrets.redactor()
         try:
+            self._scratch.mkdir(mode=0o700, exist_ok=True)
             columns, warnings = self._query(job, redactor)
         except (Error, OSError) as cause:
             error = cause if isinstance(cause, Error) else Unavailable(f"cannot run the query: {cause}")
@@ -134,17 +135,13 @@ def _encoder(kind: values.PgType, redactor: Redactor, *, is_binary: bool) -> Cal
 
 
 def main() -> None:
-    """Anything that a library prints goes to stderr."""
-    output = os.fdopen(os.dup(1), "wb")
-    os.dup2(2, 1)
+    """Answer each job with its rows and its outcome."""
+    connection = PoolConnection()
     limits.restrict_process(engine.memory_bytes(MEMORY))
-    worker = Worker(Path(sys.argv[1]), Path(sys.argv[2]), lambda rows: output.write(message(pool.ROWS, rows)))
-    output.write(pool.READY)
-    output.flush()
-    while header := sys.stdin.buffer.read(HEADER.size):
-        job = msgspec.msgpack.decode(sys.stdin.buffer.read(HEADER.unpack(header)[1] - 4), type=Job)
-        output.write(message(pool.OUTCOME, msgspec.msgpack.encode(worker.run(job))))
-        output.flush()
+    worker = Worker(Path(sys.argv[1]), Path(sys.argv[2]), partial(connection.send, pool.ROWS))
+    for _, request in connection.requests():
+        outcome = worker.run(msgspec.msgpack.decode(request, type=Job))
+        connection.send(pool.OUTCOME, msgspec.msgpack.encode(outcome))
 
 
 if __name__ == "__main__":

@@ -40,7 +40,8 @@ def _without_delays(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @asynccontextmanager
 async def serving(here: Site, certificate: str = "") -> AsyncIterator[int]:
-    endpoint = server.Server(here.home, SqlSpec("", certificate, certificate), "UTC", Pool(here.home, here.root))
+    pool = Pool(here.home, here.root / "scratch")
+    endpoint = server.Server(here.home, SqlSpec("", certificate, certificate), "UTC", pool)
     with socket.create_server(("127.0.0.1", 0)) as listener:
         task = asyncio.create_task(endpoint.serve(listener))
         yield listener.getsockname()[1]
