@@ -40,7 +40,7 @@ UNSYNCED = {
         "operations/hosted_store/dump.py:_read_local_copy", "operations/services/replicated.py:_load",
         "historian/queries/redaction.py:*", "historian/queries/tables.py:_archive",
         "historian/queries/conversion.py:_add",
-        "stage/recompute/spool.py:flush", "cli/remote/caller.py:*",
+        "records/packed_records.py:append_block", "cli/remote/caller.py:*",
         "cli/remote/staging.py:*", "cli/remote/working_copy.py:_build_stage",
         "cli/remote/file_swap.py:_swap", "cli/remote/relocation.py:copy_file", "operations/first_chart/drafting.py:*",
     ),

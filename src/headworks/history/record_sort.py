@@ -8,18 +8,14 @@ from operator import itemgetter
 from pathlib import Path
 from typing import BinaryIO
 
-import cramjam
-import msgspec
-
 from headworks.errors import Unavailable
+from headworks.records.packed_records import append_block, read_blocks
 from headworks.streams.log.record_batch import Record
 
 RUN_BYTES, BLOCK_BYTES = 32 << 20, 256 << 10  # in memory: sorted at once, and held of each run during a merge
 OBJECT_BYTES = 300  # of a record or header in memory, without its data
 FAN_IN = 64  # runs that are merged at once
-LENGTH_BYTES = 8
 _Entry = tuple[int, Record]
-_decode = msgspec.msgpack.Decoder(list[_Entry]).decode
 _rank = itemgetter(0)
 
 
@@ -66,12 +62,10 @@ def _groups(entries: Iterable[_Entry], bytes_max: int) -> Iterator[tuple[list[_E
 
 def _write(file: BinaryIO, entries: Iterable[_Entry]) -> None:
     for block, _ in _groups(entries, BLOCK_BYTES):
-        data = bytes(cramjam.lz4.compress_block(msgspec.msgpack.encode(block)))
-        file.write(len(data).to_bytes(LENGTH_BYTES) + data)
-    file.seek(0)
+        append_block(file.fileno(), [rank for rank, _ in block], [record for _, record in block])
 
 
 def _read(file: BinaryIO) -> Iterator[_Entry]:
     with file:
-        while length := file.read(LENGTH_BYTES):
-            yield from _decode(bytes(cramjam.lz4.decompress_block(file.read(int.from_bytes(length)))))
+        for ranks, records in read_blocks(file.fileno(), list[int]):
+            yield from zip(ranks, records, strict=True)

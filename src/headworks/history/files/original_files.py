@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import accumulate, chain, takewhile
 from typing import BinaryIO, NamedTuple
 
-import cramjam
 lazy import pyarrow as pa
 lazy import pyarrow.parquet as pq
 
@@ -36,10 +35,12 @@ class RecordBuffer:
         self.count += len(records)
         whole, start = RecordColumns.of(records), 0
         while part := whole[start : start + GROUP_RECORDS_MAX - len(self._group.keys)]:
-            if self._group_bytes + (size_bytes := part.size_bytes) >= GROUP_BYTES_MAX:
+            size_bytes = part.size_bytes
+            if self._group_bytes + size_bytes >= GROUP_BYTES_MAX:
                 sizes = (len(key or b"") + len(value or b"") for key, value in zip(part.keys, part.values, strict=True))
                 sums = list(takewhile((GROUP_BYTES_MAX - self._group_bytes).__gt__, accumulate(sizes)))
                 part = part[: len(sums) + 1]
+                size_bytes = part.size_bytes
             for column, added in zip(self._group, part.columns, strict=True):
                 column.extend(added)  # type: ignore[attr-defined]
             self._group_bytes += size_bytes
@@ -48,15 +49,14 @@ class RecordBuffer:
                 self._pack_group()
 
     def _pack_group(self) -> None:
-        data = pack_records(RecordColumns.from_columns(self._group))
-        self._packed.append(bytes(cramjam.zstd.compress(data, level=1)))
-        self.size_bytes += len(data)
+        packed = pack_records(RecordColumns.from_columns(self._group), is_dense=True)
+        self._packed.append(packed)
+        self.size_bytes += self._group_bytes + len(packed)  # the latter accounts for the headers
         self._group, self._group_bytes = record_batch.Columns([], [], [], [], []), 0
 
     def groups(self) -> Iterator[Sequence[Record]]:
         """The records by row group."""
-        for data in self._packed:
-            yield unpack_records(bytes(cramjam.zstd.decompress(data)))
+        yield from map(unpack_records, self._packed)
         if self._group.keys:
             yield RecordColumns.from_columns(self._group)
 

@@ -1,20 +1,14 @@
 """The results of a stage in an unlinked file, which the processes of the following stages inherit."""
 
 import os
-import struct
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
-import cramjam
-import msgspec
-
 from headworks.errors import Unavailable
-from headworks.native.files import read_at
+from headworks.records.packed_records import append_block, read_blocks
 from headworks.streams.log.record_batch import Record
 
 CHUNK_RECORDS = 2000
-_LENGTH = struct.Struct("<Q")
-_decode = msgspec.msgpack.Decoder(tuple[list[str], list[Record]]).decode
 
 
 class Spool:
@@ -37,10 +31,8 @@ class Spool:
     def flush(self) -> None:
         """Write the buffered records."""
         try:
-            with open(self._fd, "ab", closefd=False) as file:
-                for chunk in self._buffers.items():
-                    data = bytes(cramjam.lz4.compress_block(msgspec.msgpack.encode(chunk)))
-                    file.write(_LENGTH.pack(len(data)) + data)
+            for targets, records in self._buffers.items():
+                append_block(self._fd, targets, records)
         except OSError as error:
             hint = "free disk space in the home, or choose a shorter range"
             raise Unavailable(f"cannot store the recomputed records: {error.strerror}", hint=hint) from error
@@ -48,11 +40,6 @@ class Spool:
 
     def read(self, target: str) -> Iterator[list[Record]]:
         """The records for a target, in order."""
-        offset = 0
-        while header := read_at(self._fd, _LENGTH.size, offset):
-            (size_bytes,) = _LENGTH.unpack(header)
-            data = read_at(self._fd, size_bytes, offset + _LENGTH.size)
-            offset += _LENGTH.size + size_bytes
-            targets, records = _decode(bytes(cramjam.lz4.decompress_block(data)))
+        for targets, records in read_blocks(self._fd, list[str]):
             if target in targets:
-                yield records
+                yield list(records)

@@ -8,8 +8,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from itertools import chain
 
-import cramjam
-
 from headworks.errors import Unavailable
 from headworks.records.packed_records import pack_records, unpack_records
 from headworks.streams.log.record_batch import Record
@@ -32,7 +30,7 @@ class WindowBuffer:
 
     def add(self, end_ms: int, partition: int, records: Sequence[Record]) -> None:
         """Append records to a window."""
-        data = bytes(cramjam.lz4.compress_block(pack_records(records)))
+        data = pack_records(records)
         with _storage_errors():
             self._database.execute("insert into chunks values (?, ?, ?, ?)", (end_ms, partition, len(records), data))
         self.count += len(records)
@@ -42,7 +40,7 @@ class WindowBuffer:
         with _storage_errors():
             query = "select part, data from chunks where end_ms = ? order by rowid"
             for partition, data in self._database.execute(query, (end_ms,)):
-                yield partition, unpack_records(bytes(cramjam.lz4.decompress_block(data)))
+                yield partition, unpack_records(data)
 
     def records(self, end_ms: int) -> Iterator[Record]:
         """Like `read`, without the partitions."""
