@@ -30,11 +30,14 @@ class TopicGraph:
                     self._writers.setdefault(name, []).append(stage)
 
     def name_of(self, address: str) -> str:
-        """Empty if the address is not that of a topic."""
+        """The graph's name for the topic at a stage's source or target, or "" if that is no topic."""
         name = without_topic_options(address)
-        if not is_topic(topic := name.removeprefix(_SHARED)):
+        topic = name.removeprefix(_SHARED)
+        if not is_topic(topic):
             return ""
-        return _SHARED + topic if self._shares_topics else name
+        if self._shares_topics:  # `readings` and `shared:readings` are then the same topic
+            return _SHARED + topic
+        return name
 
     def reached_from(self, topics: Mapping[str, Derivation]) -> dict[str, Derivation]:
         """These topics and those derived from them, each with the greatest change on any path."""

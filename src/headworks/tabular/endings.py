@@ -19,7 +19,8 @@ EDGE_ROWS_MAX = 20  # of a footer, and between the header and the data
 TAIL_ROWS = 200
 EVIDENCE_DIGITS_MIN = 6  # fewer may agree by chance
 WINCC_COUNT = "$RT_COUNT$"
-_FRACTION = re.compile(r"[-+]?\d+[.,](\d+)([eE][-+]?\d+)?")
+_FRACTION = re.compile(r"[-+]?\d+[.,](?P<decimals>\d+)(?P<exponent>[eE][-+]?\d+)?")
+_NUMBER = re.compile(r"[-+]?\d+(?:[.,](?P<decimals>\d+))?")
 _SUMMARY = re.compile(r"\b(tota|sum|gesamt|av(g|er)|mean|mittel|min|max|count)", re.IGNORECASE)
 _BROKEN_NUMBER = re.compile(r"[-+]?\d+([.,]|([.,]\d+)?[eE][-+]?)|[-+]")
 
@@ -130,20 +131,29 @@ def _is_finished(lines: Sequence[str], cells: list[str], above: Sequence[list[st
     earlier = [row[width - 1] for row in above if row[width - 1]]
     if not earlier or last in earlier:
         return True if earlier else None
-    if _is_cut(last, earlier):
+    if _is_truncated(last, earlier):
         return False
     return len(last) >= max(map(len, earlier)) or None
 
 
-def _is_cut(last: str, earlier: Sequence[str]) -> bool:
-    fractions = list(map(_FRACTION.fullmatch, earlier))
-    if all(fractions) and _BROKEN_NUMBER.fullmatch(last) and last != "-":
+def _is_truncated(cell: str, cells_above: Sequence[str]) -> bool:
+    """Whether a writer stopped inside a number, as in `1.2` below `1.250` and `3.100`."""
+    fractions = [match for match in map(_FRACTION.fullmatch, cells_above) if match]
+    if len(fractions) < len(cells_above) or cell == "-":
+        return False
+    if _BROKEN_NUMBER.fullmatch(cell):  # `1.` or `1.1E`
         return True
-    if all(fractions) and (own := re.fullmatch(r"[-+]?\d+(?:[.,](\d+))?", last)):
-        decimals = [match[1] for match in fractions if match]
-        is_padded = len(set(map(len, decimals))) == 1 and any(digits[1:].endswith("0") for digits in decimals)
-        is_padded &= sum(map(len, decimals)) >= EVIDENCE_DIGITS_MIN
-        has_exponents = all(match and match[2] for match in fractions)
-        if has_exponents or (is_padded and len(own[1] or "") < len(decimals[0])):
-            return True
-    return False
+    number = _NUMBER.fullmatch(cell)
+    if number is None:
+        return False
+    if all(match["exponent"] for match in fractions):
+        return True
+    decimals_above = [match["decimals"] for match in fractions]
+    return _is_padded(decimals_above) and len(number["decimals"] or "") < len(decimals_above[0])
+
+
+def _is_padded(decimals: Sequence[str]) -> bool:
+    """Whether a writer fills its numbers with zeros to a fixed count of decimals."""
+    has_one_length = len(set(map(len, decimals))) == 1
+    has_trailing_zero = any(digits[1:].endswith("0") for digits in decimals)  # `1.0` is the shortest form
+    return has_one_length and has_trailing_zero and sum(map(len, decimals)) >= EVIDENCE_DIGITS_MIN

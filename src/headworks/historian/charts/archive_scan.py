@@ -70,21 +70,26 @@ class ArchiveScanner:
                 yield from self._extracts(archive, file, period)
 
     def _extracts(self, archive: ArchiveSnapshot, file: StoredFile, period: range) -> Iterator[Extract]:
-        """Only original files are cached: they are small, and a key's rows are spread over all of them."""
-        key, extracts = (file, self._identity), list[Extract]()
-        if (cached := self._cache.get(key, period)) is not None:
+        """The series in a file, in parts. An empty part lets the caller end its time slice."""
+        cache_key = file, self._identity
+        cached = self._cache.get(cache_key, period)
+        if cached is not None:
             yield from cached
             return
+        is_cacheable = not file.name.day  # original files are small, and a key's rows are spread over all of them
+        extracts = list[Extract]()
         groups = self._rows(archive, file, period)
-        for rows in groups if self._where else regrouped(groups, EXTRACT_BYTES):  # a condition is slow
+        if not self._where:  # a condition is slow, so it keeps the groups small
+            groups = regrouped(groups, EXTRACT_BYTES)
+        for rows in groups:
             yield Extract({})
             for part in self._extract_by_node(rows):
-                if not file.name.day:
+                if is_cacheable:
                     extracts.append(part)
                 yield part
-        if not file.name.day:
+        if is_cacheable:
             summary = archive.index.summary(file)
-            self._cache.put(key, period, (summary.oldest_ms, summary.newest_ms), extracts)
+            self._cache.put(cache_key, period, (summary.oldest_ms, summary.newest_ms), extracts)
         yield Extract({})
 
     def _rows(self, archive: ArchiveSnapshot, file: StoredFile, period: range) -> Iterator[pa.Table]:

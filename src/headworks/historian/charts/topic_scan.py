@@ -41,6 +41,7 @@ class TopicScanner:
         rules: Rules = DEFAULT_RULES,
     ) -> None:
         self._rules = rules
+        self._filter = record_filter(selection.key, selection.where)
         self._selection, self._zone, self._redactor, self._cache = selection, zone, redactor, cache
 
     def scan(
@@ -57,27 +58,40 @@ class TopicScanner:
             yield from self.scan(cluster, *part)
 
     def _extracts(self, chunk: Chunk, partition: int, period: range) -> list[Extract]:
-        selection, redactor = self._selection, self._redactor
-        key = chunk.digest, partition, selection, hash(self._rules)
-        if (cached := self._cache.get(key, period)) is not None:
+        """The series in a chunk, from the cache if possible: one extract for each group of records and each node."""
+        cache_key = chunk.digest, partition, self._selection, hash(self._rules)
+        cached = self._cache.get(cache_key, period)
+        if cached is not None:
             return cached
-        extracts, bounds, test = [], list[int](), record_filter(selection.key, selection.where)
-        keys = [key.encode() for key in selection.exact_keys]
-        for group in chunk.groups(GROUP_RECORDS, keys if len(keys) <= SEARCHED_KEYS_MAX else ()):
-            records, times = group, list(map(_timestamp, group))
-            bounds += min(times), max(times)
-            if bounds[-2] not in period or bounds[-1] not in period:
-                records = [record for record in records if _timestamp(record) in period]
-            if keys:
-                records = list(compress(records, map(set(keys).__contains__, map(_key, records))))
-            if selection.where or _has_secret(records, redactor):  # a filter must not reveal a secret either
-                records = [redacted_record(Record(*record), redactor) for record in records]
-            if records := [record for record in records if test(partition, Record(*record))] if test else records:
-                for node, own in self._by_node(records).items():
-                    extracts.append(self._extract(own, selection)._replace(node=node))
+        keys = [key.encode() for key in self._selection.exact_keys]
+        searched_keys = keys if len(keys) <= SEARCHED_KEYS_MAX else ()
+        extracts = list[Extract]()
+        extreme_times = list[int]()  # the oldest and the newest of each group
+        for group in chunk.groups(GROUP_RECORDS, searched_keys):
+            times = list(map(_timestamp, group))
+            oldest_ms, newest_ms = min(times), max(times)
+            extreme_times += oldest_ms, newest_ms
+            records = group
+            if oldest_ms not in period or newest_ms not in period:
+                records = [record for record in group if _timestamp(record) in period]
+            selected = self._selected(records, partition, set(keys))
+            if selected:
+                for node, own in self._by_node(selected).items():
+                    extracts.append(self._extract(own, self._selection)._replace(node=node))
         if chunk.is_cacheable:
-            self._cache.put(key, period, (min(bounds, default=0), max(bounds, default=0)), extracts)
+            bounds = min(extreme_times, default=0), max(extreme_times, default=0)
+            self._cache.put(cache_key, period, bounds, extracts)
         return extracts
+
+    def _selected(self, records: Sequence[Fields], partition: int, keys: set[bytes]) -> Sequence[Fields]:
+        """The records that have one of the keys, if there are any, and pass the filter. They are redacted."""
+        if keys:
+            records = list(compress(records, map(keys.__contains__, map(_key, records))))
+        if self._selection.where or _has_secret(records, self._redactor):  # a filter must not reveal a secret either
+            records = [redacted_record(Record(*record), self._redactor) for record in records]
+        if self._filter is None:
+            return records
+        return [record for record in records if self._filter(partition, Record(*record))]
 
     def _by_node(self, records: Sequence[Fields]) -> Mapping[str, Sequence[Fields]]:
         if not self._rules.per_node:

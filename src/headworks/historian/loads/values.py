@@ -9,7 +9,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from datetime import tzinfo
 from decimal import Decimal
-from itertools import filterfalse
 from typing import Any
 
 import pyarrow as pa
@@ -83,13 +82,16 @@ class FieldReader:
                     column.observe_separator(0, text)
 
     def words_and_numbers(self, cells: pa.Array) -> tuple[pa.Array, pa.Array]:
-        """Whether each cell is text, and whether it begins like a number. A missing value is neither."""
-        if not cells.buffers()[2].to_pybytes().translate(None, b"0123456789-+.,"):
-            return pa.repeat(False, len(cells)), pc.not_equal(cells, "").fill_null(False)
+        """Two masks: the cells that are text, and those that begin like a number. A missing value is in neither."""
+        if _has_only_numerals(cells):  # the usual case, which needs no regular expression
+            is_filled = pc.not_equal(cells, "").fill_null(False)
+            return pa.repeat(False, len(cells)), is_filled
         texts = self._texts(cells)
         is_number = pc.match_substring_regex(texts, _STARTS_LIKE_NUMBER).fill_null(False)
-        words = texts.filter(pc.invert(is_number)).unique().drop_null().to_pylist()
-        return pc.is_in(texts, pa.array(filterfalse(self.column.is_missing, words), pa.string())), is_number
+        others = texts.filter(pc.invert(is_number)).unique().drop_null().to_pylist()
+        words = [text for text in others if not self.column.is_missing(text)]
+        is_word = pc.is_in(texts, pa.array(words, pa.string()))
+        return is_word, is_number
 
     def _texts(self, cells: pa.Array) -> pa.Array:
         return _null_if(pc.utf8_trim_whitespace(cells), pa.array(["", *self._markers]))
@@ -210,3 +212,9 @@ def _number_array(numbers: list[Decimal | None]) -> pa.Array:
     if all(number is None or (number.as_tuple().exponent == 0 and abs(number) < 2**63) for number in numbers):
         return pa.array([None if number is None else int(number) for number in numbers], pa.int64())
     return pa.array([None if number is None else float(number) for number in numbers], pa.float64())
+
+
+def _has_only_numerals(cells: pa.Array) -> bool:
+    """Whether an array of strings has nothing but digits, signs and decimal separators."""
+    _, _, characters = cells.buffers()
+    return not characters.to_pybytes().translate(None, delete=b"0123456789-+.,")

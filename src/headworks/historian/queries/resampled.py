@@ -81,20 +81,27 @@ def _arguments(database: duckdb.DuckDBPyConnection, function: Any) -> Arguments:
 
 
 def _value(database: duckdb.DuckDBPyConnection, name: str, expression: Any) -> Any:
-    """This runs before a restricted query loses its access to files, which a constant cannot read."""
+    """Evaluate an argument to the form of an export's parameter: a string, a mapping for a struct, or None."""
+    # A restricted query has not lost its access to files yet, but a constant cannot read them.
     if not is_constant(expression, ("struct_pack",)):
         raise Refused(f"{FAILURE}: `{name}` must be a constant, or a time such as now() - interval 1 day", hint=USAGE)
-    bound = f"({select_of(database, expression)})"
-    kind = database.sql(f"from {bound}").types[0].id
-    if kind.startswith("timestamp"):
-        conversion = "(epoch_ms(bound::timestamptz) / 1000)::varchar"
-    elif kind == "interval" and name == "every":
-        named = "when '1 month' then 'month' when '1 year' then 'year' when '7 days' then 'week'"
-        conversion = f"case bound::varchar {named} else epoch(bound) || 's' end"
-    else:
-        conversion = "bound" if kind == "struct" else "bound::varchar"
-    text = database.execute(f"select to_json({conversion})::varchar from {bound}").fetchall()[0][0]
+    subquery = f"({select_of(database, expression)})"
+    type_name = database.sql(f"from {subquery}").types[0].id
+    query = f"select to_json({_conversion(name, type_name)})::varchar from {subquery}"
+    ((text,),) = database.execute(query).fetchall()
     return json.loads(text or "null")
+
+
+def _conversion(name: str, type_name: str) -> str:
+    """The SQL that converts an argument, which is in the column `bound`."""
+    if type_name.startswith("timestamp"):
+        return "(epoch_ms(bound::timestamptz) / 1000)::varchar"
+    if type_name == "interval" and name == "every":
+        calendar_periods = "when '1 month' then 'month' when '1 year' then 'year' when '7 days' then 'week'"
+        return f"case bound::varchar {calendar_periods} else epoch(bound) || 's' end"
+    if type_name == "struct":
+        return "bound"
+    return "bound::varchar"
 
 
 def request_of(arguments: Arguments, period: range) -> ExportRequest:

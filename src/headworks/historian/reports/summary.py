@@ -136,16 +136,23 @@ class _Column:
 
 
 class _Builder:
+    """Builds the sections of a summary from the report's own range, and from an earlier one to compare it with."""
+
     def __init__(self, report: ComputedReport) -> None:
-        self._spec, self._calendar = report.spec, report.calendar
-        self._own, *others = report.result.overviews
-        self._earlier = next(filter(_has_values, others), None)
+        self._spec = report.spec
+        self._calendar = report.calendar
+        self._own, *earlier_ranges = report.result.overviews
+        self._earlier = next(filter(_has_values, earlier_ranges), None)
         self._measures = [column for column in self._own.total.columns if column.type == "number"]
         self._first = self._measures[0]
         self._positions = {measure.name for measure in report.spec.measures if measure.kind in _POSITIONS}
         self._without_total = _without_total(report.spec, self._own)
-        self._names = [range_name(item.span, self._calendar) for item in (self._own, self._earlier) if item]
-        self.comparison = "".join(f", compared with {name}" for name in self._names[1:])
+        self._names = [range_name(self._own.span, self._calendar)]  # of the ranges
+        self.comparison = ""  # the end of the subtitle
+        if self._earlier:
+            earlier_name = range_name(self._earlier.span, self._calendar)
+            self._names.append(earlier_name)
+            self.comparison = f", compared with {earlier_name}"
 
     def totals(self) -> Section | None:
         """Omits the measures that would repeat the comparison, and those without a total."""

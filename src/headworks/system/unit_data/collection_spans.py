@@ -82,20 +82,30 @@ class CollectionSpans:
             self._report()
 
     def of_topic(self, topic: str) -> list[CollectingSource]:
-        """The sources whose records reach a topic of this node. Each has it as its only topic."""
+        """The sources of all nodes whose records reach a topic of this node, each narrowed to that topic."""
         self._refresh()
-        graph, nodes, now_ms = self._graph(), self._context.nodes, self._now_ms()
+        graph = self._graph()
+        name_in_graph = graph.name_of(topic)
         window_s = graph.window_s(topic)
+        now_ms = self._now_ms()
         sources = list[CollectingSource]()
         for node, log in self._logs.items():
-            is_running = node == OWN or bool(nodes.members and nodes.members.is_up(node))
             for source in log.sources.values():
-                if derivation := graph.reached_from(source.topics).get(graph.name_of(topic)):
+                derivation = graph.reached_from(source.topics).get(name_in_graph)
+                if derivation:
                     spans = source.spans
-                    if source.is_open and is_running and not source.origin:  # an edge node delivers with a delay
-                        spans = [*spans[:-1], replace(spans[-1], end_ms=max(now_ms, spans[-1].end_ms))]
+                    if self._is_collecting(node, source):
+                        open_span = replace(spans[-1], end_ms=max(now_ms, spans[-1].end_ms))
+                        spans = [*spans[:-1], open_span]
                     sources.append(replace(source, topics={topic: derivation}, spans=spans, window_s=window_s))
         return sources
+
+    def _is_collecting(self, node: str, source: CollectingSource) -> bool:
+        """Whether the last span of a source extends to the present."""
+        if not source.is_open or source.origin:  # an edge node delivers with a delay
+            return False
+        members = self._context.nodes.members
+        return node == OWN or bool(members and members.is_up(node))
 
     def has_signals(self, topic: str) -> bool:
         """Whether a source or a report treats the keys of a topic as devices."""

@@ -13,7 +13,7 @@ from typing import Literal, NamedTuple
 
 from headworks.connectors.mqtt.declaration import SPARKPLUG_ROOT
 from headworks.connectors.mqtt.runtime.sparkplug.messages import Malformed
-from headworks.connectors.mqtt.runtime.sparkplug.ordering import NodeMessage, ReorderBuffer
+from headworks.connectors.mqtt.runtime.sparkplug.ordering import NUMBERS, NodeMessage, ReorderBuffer
 from headworks.connectors.mqtt.runtime.sparkplug.payloads import (
     Leaf,
     Metric,
@@ -324,12 +324,15 @@ class Network:
         return [record for device in node.devices.values() for record in self._end(device, "dead", _DEAD, now_ms)]
 
     def _follow_sequence(self, node: Node, sequence: int | None, now_ms: int) -> list[Record]:
-        """A node's birth usually has the number 0, so a gap across it may hide new aliases."""
-        previous, node.sequence = node.sequence, sequence
-        if (own := node.devices[node.path]).state == "dead":
-            own.state = "unborn"
-        if previous is None or sequence == (previous + 1) % 256:
+        """Note a message's sequence number, and return the records that mark a gap before it, if there is one."""
+        previous = node.sequence
+        node.sequence = sequence
+        node_device = node.devices[node.path]
+        if node_device.state == "dead":  # it sends messages again
+            node_device.state = "unborn"
+        if previous is None or sequence == (previous + 1) % NUMBERS:
             return []
+        # A birth usually has the number 0. If the gap may include that number, the aliases may have changed.
         doubt = ""
         if sequence is None:
             doubt = "a message has no sequence number"
