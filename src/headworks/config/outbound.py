@@ -17,6 +17,7 @@ import msgspec
 from headworks.config.secrets import expand_url
 from headworks.errors import Refused, Unavailable
 from headworks.foundation import files
+from headworks.foundation.json_files import read_json
 from headworks.foundation.outbound import BUNDLE_PATTERN, Outbound
 from headworks.home import Layout
 from headworks.model.specs import OutboundSettings
@@ -62,10 +63,7 @@ def pending_outbound(settings: OutboundSettings) -> Iterator[None]:
 
 def stored_outbound(home: Path) -> OutboundSettings:
     """The setting as it is written, with references to secrets."""
-    try:
-        return msgspec.json.decode((home / Layout.OUTBOUND_SETTINGS).read_bytes(), type=OutboundSettings)
-    except OSError, msgspec.DecodeError:
-        return OutboundSettings()
+    return read_json(home / Layout.OUTBOUND_SETTINGS, OutboundSettings, ignores=OSError) or OutboundSettings()
 
 
 def store_outbound(home: Path, settings: OutboundSettings) -> None:

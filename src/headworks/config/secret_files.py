@@ -8,8 +8,7 @@ import hashlib
 import os
 import re
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 
 import msgspec
@@ -19,9 +18,9 @@ from headworks.config.reading.variables import SECRET_NAME
 from headworks.config.secrets import GENERATED_BYTES, read_secret
 from headworks.errors import NotFound, Refused
 from headworks.foundation import files
+from headworks.foundation.file_locks import locked_directory
 from headworks.home import Layout
 from headworks.model.access.secrets import SecretCopy, SecretVersion, next_version
-from headworks.native.locks import lock_file, open_lock
 
 _UNAPPLIED = ".unapplied"
 _ABSENT = "absent"  # the fingerprint of a removed secret
@@ -151,16 +150,10 @@ class SecretFiles:
     def _record(self, name: str, record: dict[str, SecretVersion]) -> None:
         files.replace(self._versions / name, msgspec.json.encode(record), durable=True, shared=True)
 
-    @contextmanager
-    def _locked(self) -> Iterator[None]:
+    def _locked(self) -> AbstractContextManager[None]:
         for directory in (self._values, self._versions):
             directory.mkdir(mode=0o700, exist_ok=True)
-        lock = open_lock(self._versions)
-        try:
-            lock_file(lock)
-            yield
-        finally:
-            os.close(lock)
+        return locked_directory(self._versions)
 
 
 def _fingerprint(value: str | None) -> str:

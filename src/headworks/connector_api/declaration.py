@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 from urllib.parse import unquote
@@ -31,6 +31,16 @@ class FieldProblem(NamedTuple):
     message: str
     hint: str = ""
     is_warning: bool = False
+
+
+def field_problems(fields: Mapping[str, str], parse: Callable[[str, str], object]) -> Iterator[FieldProblem]:
+    """Parse each name and definition. `parse` raises ValueError, whose text may end in `; ` and a hint."""
+    for name, text in fields.items():
+        try:
+            parse(name, text)
+        except ValueError as error:
+            message, _, hint = str(error).partition("; ")
+            yield FieldProblem(name, message, hint)
 
 
 OptionCheck = Callable[[str], Problem | None]

@@ -11,7 +11,7 @@ from datetime import UTC, datetime, tzinfo
 from decimal import Decimal
 from typing import NamedTuple
 
-from headworks.connector_api.declaration import FieldProblem
+from headworks.connector_api.declaration import FieldProblem, field_problems
 from headworks.foundation.durations import duration
 from headworks.model.records.field_types import FLOAT64, FRACTIONAL, INTEGER_BITS, TEXT, FieldType, parse_type
 from headworks.model.signals.device_values import UNITS_PER_S, parse_zone
@@ -57,12 +57,7 @@ def check_fields(_: Address, fields: Mapping[str, str]) -> Iterator[FieldProblem
     """See `Connector.check_fields`."""
     if len(fields) > FIELDS_MAX:
         yield FieldProblem("", f"a stage can have at most {FIELDS_MAX} `fields`")
-    for name, text in fields.items():
-        try:
-            parse_rule(name, text)
-        except ValueError as error:
-            message, __, hint = str(error).partition("; ")
-            yield FieldProblem(name, message, hint)
+    yield from field_problems(fields, parse_rule)
 
 
 def field_type(word: str) -> FieldType | None:

@@ -12,7 +12,7 @@ from typing import Any
 lazy from urllib.parse import quote
 
 import msgspec
-from starlette.requests import ClientDisconnect, Request
+from starlette.requests import Request
 from starlette.responses import Response
 
 from headworks.client import CHANGE_S, REMOTE_S, Client
@@ -23,6 +23,7 @@ from headworks.console.authentication import Visitor
 from headworks.console.secret_filter import SecretFilter
 from headworks.errors import Denied, Refused, Unavailable
 from headworks.foundation.http_client import REQUEST_KEY_HEADER, SEEN_AT_HEADER, with_query
+from headworks.foundation.http_server import read_body
 from headworks.names import EVERY
 
 FILE = re.compile(r"v1/records/[^/]+/\d+/\d+")  # raw bytes, with secrets redacted
@@ -100,7 +101,7 @@ async def _read_files(client: Client, secrets: SecretFilter, http: Request, path
 async def change(client: Client, http: Request, visitor: Visitor) -> Response:
     """Proxy a change on behalf of the visitor."""
     path = http.path_params["path"]
-    body = await _content(http)
+    body = await read_body(http, BODY_BYTES_MAX)
     node = http.query_params.get("node") if path == "v1/requests" else None
     target = with_query(f"/{_quoted(path)}", {"node": node})
     headers = {name: http.headers.get(name, "") for name in (REQUEST_KEY_HEADER, SEEN_AT_HEADER)}
@@ -129,21 +130,9 @@ def require_operator(visitor: Visitor) -> None:
 async def body_of(http: Request) -> dict[str, Any]:
     """Parse the request body as a JSON object."""
     try:
-        return msgspec.json.decode(await _content(http), type=dict[str, Any])
+        return msgspec.json.decode(await read_body(http, BODY_BYTES_MAX), type=dict[str, Any])
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise Refused(f"cannot parse the request body: {error}", code="bad_body") from None
-
-
-async def _content(http: Request) -> bytes:
-    data = bytearray()
-    try:
-        async for chunk in http.stream():
-            data += chunk
-            if len(data) > BODY_BYTES_MAX:
-                raise Refused(f"cannot accept a request body larger than {BODY_BYTES_MAX} bytes", code="too_large")
-    except ClientDisconnect:
-        raise Refused("cannot read the request body: it is incomplete", code="bad_body") from None
-    return bytes(data)
 
 
 def _target(http: Request, path: str) -> str:

@@ -36,6 +36,21 @@ def locked(path: Path, *, shared: bool = False, pause: Pause | None = time.sleep
         os.close(fd)
 
 
+@contextmanager
+def locked_directory(path: Path, on_wait: Callable[[], object] = lambda: None) -> Iterator[None]:
+    """Wait for an exclusive lock, without a time limit. `on_wait` is called if another process has it."""
+    fd = open_lock(path)
+    try:
+        try:
+            lock_file(fd, wait=False)
+        except BlockingIOError:
+            on_wait()
+            lock_file(fd)
+        yield
+    finally:
+        os.close(fd)
+
+
 def backup_locks(home: str | Path) -> list[Path]:
     """The directory that backups lock, shared, so that no stage merges or expires files; none without a platform."""
     directory = Path(home, Layout.STORE_FOLDER)

@@ -11,6 +11,7 @@ from contextlib import suppress
 from typing import Any
 
 import msgspec
+from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 from starlette.types import Scope
 from uvicorn.config import Config
@@ -18,7 +19,7 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 from uvicorn.protocols.websockets.websockets_sansio_impl import WebSocketsSansIOProtocol
 from uvicorn.server import ServerState
 
-from headworks.errors import Error, Unavailable
+from headworks.errors import Error, Refused, Unavailable
 from headworks.foundation.local_users import Caller
 
 KEEP_ALIVE_S = 30
@@ -123,3 +124,17 @@ class HttpServer:
             connection.shutdown()
         if self._state.tasks:
             await asyncio.wait(set(self._state.tasks), timeout=DRAIN_TIMEOUT_S)
+
+
+async def read_body(http: Request, bytes_max: int, timeout_s: float | None = None) -> bytes:
+    """Raises Refused if the body of a request is too large or incomplete."""
+    data = bytearray()
+    try:
+        async with asyncio.timeout(timeout_s):
+            async for chunk in http.stream():
+                data += chunk
+                if len(data) > bytes_max:
+                    raise Refused(f"cannot accept a request body larger than {bytes_max} bytes", code="too_large")
+    except TimeoutError, ClientDisconnect:
+        raise Refused("cannot read the request body: it is incomplete", code="bad_body") from None
+    return bytes(data)

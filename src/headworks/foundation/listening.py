@@ -1,4 +1,4 @@
-"""Opens the listening socket of the console or the SQL endpoint."""
+"""Opens listening sockets, and tests whether an address is free for one."""
 
 import socket
 
@@ -27,3 +27,14 @@ def listen_on(host: str, port: int, section: str) -> socket.socket:
         code = "port_taken" if is_taken else "unavailable"
         raise Unavailable(f"cannot listen on {host}:{port}: {reason}", hint=hint, code=code) from error
     return listener
+
+
+def bind_error(host: str, port: int) -> OSError | None:
+    """The error that a server would get on this address."""
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
+            tcp.reuse_address(probe)
+            probe.bind((host, port))
+    except OSError as error:
+        return error
+    return None

@@ -72,7 +72,7 @@ class LocalUsers:
             hint = f"to admit all local users, add {self._setting.format(EVERYONE)}"
             raise Denied("cannot identify the local user of this connection", hint=hint)
         if caller.uid not in self._admitted_uids():
-            name = _name_of(caller.uid)
+            name = user_name(caller.uid)
             raise Denied(f"the local user {name} is not allowed", hint=f"add {self._setting.format(name)}")
 
     def _admitted_uids(self) -> Iterator[int]:
@@ -141,7 +141,8 @@ def _is_own_address(address: tuple[Any, ...]) -> bool:
     return True
 
 
-def _name_of(uid: int) -> str:
+def user_name(uid: int) -> str:
+    """The number itself if it has no account, as is common in containers."""
     try:
         return account_of(uid).pw_name
     except KeyError:

@@ -44,7 +44,8 @@ def pluralize(count: int, noun: str) -> str:
     return f"{count} {noun}" + ("" if count == 1 else "s")
 
 
-def first_few(entries: Sequence[str]) -> str:
-    """A list for a warning."""
-    more = f" and {len(entries) - NAMES_SHOWN_MAX} more" if len(entries) > NAMES_SHOWN_MAX else ""
-    return f"{', '.join(entries[:NAMES_SHOWN_MAX])}{more}"
+def first_few(entries: Sequence[str], shown_max: int = NAMES_SHOWN_MAX, separator: str = ", ") -> str:
+    """A list for a message, such as `a, b and 3 more`."""
+    shown = separator.join(entries[:shown_max])
+    omitted = len(entries) - shown_max
+    return f"{shown} and {omitted:,} more" if omitted > 0 else shown

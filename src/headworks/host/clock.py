@@ -22,6 +22,7 @@ from typing import Any
 import msgspec
 
 from headworks.foundation import files
+from headworks.foundation.json_files import read_json
 from headworks.foundation.timeline import STEP_S_MIN, Timeline
 from headworks.home import Layout
 from headworks.model.state import Now
@@ -114,10 +115,7 @@ class Clock:
 
 def saved_clock(home: Path) -> SavedClock | None:
     """Load the offsets that an earlier process saved, if any."""
-    try:
-        return msgspec.json.decode((home / Layout.SYSTEM_CLOCK).read_bytes(), type=SavedClock)
-    except OSError, msgspec.DecodeError:
-        return None
+    return read_json(home / Layout.SYSTEM_CLOCK, SavedClock, ignores=OSError)
 
 
 class ClockWatch:

@@ -12,6 +12,7 @@ import msgspec
 
 from headworks.foundation import files
 from headworks.foundation.durations import span
+from headworks.foundation.json_files import read_json
 from headworks.foundation.timeline import Moment
 from headworks.home import Layout
 from headworks.model.health.conditions import Condition, Kind
@@ -119,10 +120,7 @@ def read_status[Record: (BackupStatus, DrillStatus, KitStatus, LastBackup, Keyri
     home: Path, kind: type[Record]
 ) -> Record:
     """A missing or corrupt file counts as empty."""
-    try:
-        return msgspec.json.decode((home / Layout.OFFSITE / _FILES[kind]).read_bytes(), type=kind)
-    except FileNotFoundError, msgspec.DecodeError:
-        return kind()
+    return read_json(home / Layout.OFFSITE / _FILES[kind], kind) or kind()
 
 
 def write_status[Record: (BackupStatus, DrillStatus, KitStatus, LastBackup, Keyring)](

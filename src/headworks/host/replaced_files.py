@@ -16,6 +16,7 @@ import msgspec
 
 from headworks.errors import Refused
 from headworks.foundation import files
+from headworks.foundation.json_files import read_json
 from headworks.home import Layout
 from headworks.native.accounts import effective_uid
 from headworks.native.files import set_owner
@@ -92,10 +93,7 @@ class ReplacedFiles:
                 raise Refused(f"cannot restore the removed files of {self._root}: {error}", hint=hint) from None
 
     def _read_index(self) -> _FileIndex:
-        try:
-            return msgspec.json.decode(self._index_file.read_bytes(), type=_FileIndex)
-        except FileNotFoundError, msgspec.DecodeError:
-            return _FileIndex()
+        return read_json(self._index_file, _FileIndex) or _FileIndex()
 
     def _prune(self, needed: Collection[str]) -> None:
         size_bytes = 0

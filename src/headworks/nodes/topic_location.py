@@ -13,6 +13,7 @@ from typing import Literal
 import msgspec
 
 from headworks.foundation import files
+from headworks.foundation.json_files import read_json
 from headworks.home import Layout
 from headworks.model.cluster.placement import may_move
 from headworks.model.recipes.provisions import Client
@@ -92,10 +93,7 @@ class TopicLocation(msgspec.Struct, frozen=True):
 
 def read(home: str | os.PathLike[str]) -> TopicLocation:
     """Load the location. A corrupt file reads as the default, and is rebuilt from the cluster store and the disk."""
-    try:
-        return msgspec.json.decode(Path(home, Layout.NODE_TOPICS).read_bytes(), type=TopicLocation)
-    except FileNotFoundError, msgspec.DecodeError:
-        return TopicLocation()
+    return read_json(Path(home, Layout.NODE_TOPICS), TopicLocation) or TopicLocation()
 
 
 @lru_cache(maxsize=16)

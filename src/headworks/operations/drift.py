@@ -31,6 +31,7 @@ from headworks.config.reading.applied_from import (
     state_of,
 )
 from headworks.errors import Error
+from headworks.foundation.sizes import first_few
 from headworks.home import Layout, apps_directory
 from headworks.host import installed_code
 from headworks.host.processes import running_pid
@@ -98,9 +99,7 @@ def sentences(applied: AppliedFrom, units: Iterable[UnitShape], restarted: Colle
         before = applied.states.get(path, FileState())
         old = [short(name) for name in readers if name in started and state.differs(before, started[name])]
         if old:
-            names = ", ".join(old[:NAMES_SHOWN_MAX]) + (
-                f" and {len(old) - NAMES_SHOWN_MAX} more" if len(old) > NAMES_SHOWN_MAX else ""
-            )
+            names = first_few(old, NAMES_SHOWN_MAX)
             runs = "runs" if len(old) == 1 else "run"
             shown = shortest_path(path)
             yield (

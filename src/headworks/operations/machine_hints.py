@@ -12,6 +12,7 @@ from datetime import datetime
 from pathlib import Path
 
 from headworks.config.reading.applied_from import shortest_path
+from headworks.foundation.sizes import first_few
 from headworks.names import short
 from headworks.operations.applied_files import watched_directories
 lazy from headworks.config import Loaded
@@ -35,9 +36,8 @@ def missing_directories(folders: Mapping[str, Sequence[str]], unit: str = "") ->
     ):
         if exists is False:
             names = [short(name) for name in folders[directory]]
-            more = f" and {len(names) - NAMES_SHOWN_MAX} more" if len(names) > NAMES_SHOWN_MAX else ""
             shown = shortest_path(directory.rstrip("/"))
-            waits = f"{', '.join(names[:NAMES_SHOWN_MAX])}{more} {'wait' if len(names) > 1 else 'waits'}"
+            waits = f"{first_few(names, NAMES_SHOWN_MAX)} {'wait' if len(names) > 1 else 'waits'}"
             remedy = f"run `mkdir {'-p ' if '/' in shown else ''}{shlex.quote(shown)}`"
             if shell_syntax := _SHELL_SYNTAX.search(directory):  # the user expected shell expansion
                 remedy = f"`{shell_syntax[1]}` is not expanded, use `${{env:{shell_syntax[2] or 'HOME'}}}`"

@@ -89,7 +89,6 @@ def _fraction(text: str) -> float | Decimal:
 
 decode_exact = msgspec.json.Decoder(float_hook=_fraction).decode
 _encode = msgspec.json.Encoder(decimal_format="number").encode
-_encode_lines = msgspec.json.Encoder().encode_lines
 _decode_decimals = msgspec.json.Decoder(float_hook=Decimal).decode
 
 

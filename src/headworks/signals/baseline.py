@@ -10,6 +10,7 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
+from headworks.foundation.sizes import first_few
 from headworks.model.signals.device_readings import CONNECTING
 from headworks.signals.states import StageDevices
 
@@ -69,8 +70,7 @@ class Comparison:
         self._has_delivered |= bool(delivering)
         if lost := sorted(self._unconfirmed.intersection(status.faults)):
             had_one_attempt = self._has_delivered and status.every_s > WAIT_S
-            more = f" and {len(lost) - 1} more" if len(lost) > 1 else ""
-            text = f"no longer delivers good readings of {lost[0]}{more}: {status.faults[lost[0]].reason}"
+            text = f"no longer delivers good readings of {first_few(lost, 1)}: {status.faults[lost[0]].reason}"
             return Shortfall("doubtful" if had_one_attempt else "lost", text)
         if status.is_starting and self._unconfirmed:
             return Shortfall("starting", "has not finished connecting")

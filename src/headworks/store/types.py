@@ -36,10 +36,6 @@ class Event(Struct, frozen=True, array_like=True):
     def key(self) -> str:
         return self.entry.key
 
-    @property
-    def is_create(self) -> bool:
-        return not self.deleted and self.entry.version == 1
-
 
 class Token(Struct, frozen=True):
     """An opaque position in a store's history. Serialize it with `str()`, and restore it with `Token.parse`."""

@@ -14,8 +14,7 @@ import os
 import socket
 import uuid
 import zlib
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
 from pathlib import Path
 
 from msgspec import Struct
@@ -23,11 +22,11 @@ from msgspec.structs import asdict
 
 from headworks.errors import Corrupt, Unavailable
 from headworks.foundation.addresses import join_host_port
+from headworks.foundation.file_locks import locked_directory
 from headworks.foundation.files import replace
 from headworks.home import Layout
 from headworks.native import tcp
 from headworks.native.files import read_file
-from headworks.native.locks import lock_file, open_lock
 
 SCHEMA = "hw.broker/1"
 LOOPBACK_HOST = "127.0.0.1"
@@ -156,17 +155,11 @@ def _choose_address(home: Path, stored: Address | None, host: str, port: int) ->
     return Address(host if port else LOOPBACK_HOST, port or own_port, _cluster(stored), own_port)
 
 
-@contextmanager
-def directory_lock(home: Path) -> Iterator[None]:
+def directory_lock(home: Path) -> AbstractContextManager[None]:
     """Lock the broker's directory, in which both the system process and the broker replace files."""
     directory = path_of(home).parent
     directory.mkdir(parents=True, exist_ok=True)
-    lock = open_lock(directory)
-    try:
-        lock_file(lock)
-        yield
-    finally:
-        os.close(lock)
+    return locked_directory(directory)
 
 
 def _cluster(stored: Address | None) -> str:

@@ -24,6 +24,7 @@ import msgspec
 
 from headworks.errors import Unavailable
 from headworks.foundation import files
+from headworks.foundation.json_files import read_json
 from headworks.foundation.latest_by_name import LatestByName
 from headworks.model.report_limits import WHOLE_MAX, WHOLE_MIN, value_fault
 from headworks.names import short, unit_of
@@ -349,10 +350,7 @@ def write(path: Path, copy: Copy) -> None:
 
 def read(path: Path) -> Copy:
     """Read the snapshot. One that is missing, or truncated by a power failure, counts as empty."""
-    try:
-        return msgspec.json.decode(path.read_bytes(), type=Copy)
-    except OSError, msgspec.DecodeError, UnicodeDecodeError:
-        return Copy(0, [])
+    return read_json(path, Copy, ignores=OSError) or Copy(0, [])
 
 
 async def open_values(directory: Path) -> Embedded:

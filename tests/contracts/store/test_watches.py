@@ -27,12 +27,12 @@ async def test_a_watch_delivers_whole_revisions_in_operation_order(engines: Engi
             (third.rev, [("/a/2", None), ("/a/before", None)]),
         ]
         created, changed = received[0].events[0], received[1].events[1]
-        assert created.is_create
+        assert (created.deleted, created.entry.version) == (False, 1)
         assert created.prev is None
-        assert not changed.is_create
+        assert changed.entry.version == 2
         assert changed.prev == created.entry
         deleted = received[1].events[0]
-        assert (deleted.entry.mod_rev, deleted.is_create) == (second.rev, False)
+        assert (deleted.entry.mod_rev, deleted.entry.version) == (second.rev, 0)
         assert deleted.prev is not None
         assert deleted.prev.value == b"1"
 

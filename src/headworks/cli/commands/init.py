@@ -28,6 +28,7 @@ from headworks.errors import Conflict
 from headworks.foundation import installer
 from headworks.foundation.control_characters import escape_controls, json_text
 from headworks.foundation.files import sync_tree
+from headworks.foundation.sizes import first_few
 from headworks.native import IS_WINDOWS
 from headworks.native.paths import quote
 lazy from headworks.config.importers.merging import free_name, plain_name
@@ -220,9 +221,8 @@ def _check_free(directory: Path, files: Iterable[Path]) -> None:
         raise Conflict(f"cannot write into {directory}: it is a file", hint="specify a directory: hw init DIRECTORY")
     names = dict.fromkeys([*map(Path, FILE_NAMES), *files])
     if existing := [str(directory / name) for name in names if (directory / name).exists()]:
-        more = f" and {len(existing) - 1} more" if len(existing) > 1 else ""
         raise Conflict(
-            f"cannot write {existing[0]}{more}: the file already exists",
+            f"cannot write {first_few(existing, 1)}: the file already exists",
             hint="specify another directory as the last argument",
         )
 

@@ -26,6 +26,7 @@ from headworks.client.responses import PushesSent, Request, Units
 from headworks.client.waiting import retry_unavailable
 from headworks.errors import NODE_UNAVAILABLE, Error, NotFound, Refused
 from headworks.exit_codes import Exit
+from headworks.foundation.sizes import first_few
 from headworks.model.supervision.selection import Candidates, Selector, targets
 from headworks.names import EVERY, abbreviations, short, unit_of
 from headworks.operations.applied_files import note_states
@@ -151,8 +152,7 @@ def warn_of_schedules(cli: CliContext, client: Client, targets: Sequence[str], t
     with suppress(Error):
         firings = client.with_nodes_of(targets).at_once().next(only_unit, UNITS_MAX, each=1)["firings"]
         if scheduled := list(dict.fromkeys(short(firing["unit"]) for firing in firings if firing["unit"] in stopped)):
-            more = f" and {len(scheduled) - NAMES_SHOWN_MAX} more" if len(scheduled) > NAMES_SHOWN_MAX else ""
-            name_list = ", ".join(scheduled[:NAMES_SHOWN_MAX]) + more
+            name_list = first_few(scheduled, NAMES_SHOWN_MAX)
             cli.message(f"schedules will still start {name_list}; use `hw hold {typed}` to prevent that", "yellow")
 
 

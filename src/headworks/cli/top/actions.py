@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from headworks.cli.top.model import PlatformState, UnitAction
 from headworks.client.responses import UnitShape
-from headworks.foundation.sizes import pluralize
+from headworks.foundation.sizes import first_few, pluralize
 from headworks.names import short, unit_of
 
 EFFECTS = {
@@ -88,9 +88,7 @@ def title(action: UnitAction) -> str:
 
 def format_targets(action: UnitAction) -> str:
     """The names of an action's targets, truncated to `NAMES_SHOWN_MAX`."""
-    names = [short(name) for name in action.targets[:NAMES_SHOWN_MAX]]
-    omitted = len(action.targets) - len(names)
-    return ", ".join(names) + (f" and {omitted} more" if omitted else "")
+    return first_few([short(name) for name in action.targets], NAMES_SHOWN_MAX)
 
 
 def command(action: UnitAction) -> str:

@@ -68,8 +68,8 @@ class _Calendars:
 
     def _build_calendar(self, path: Path, settings: CalendarSection) -> Calendar:
         parts = [
-            *_read_all(self.declared, (*path, "weekdays"), settings.weekdays, weekdays),
-            *_read_all(self.declared, (*path, "dates"), settings.dates, dates),
+            *parse_each(self.declared, (*path, "weekdays"), settings.weekdays, weekdays),
+            *parse_each(self.declared, (*path, "dates"), settings.dates, dates),
             *self._resolve_references((*path, "with"), settings.with_),
         ]
         if settings.file is not None:
@@ -101,13 +101,13 @@ class _Calendars:
                 yield self.named(name)
             else:
                 known = NamedCalendars({**self.above.calendars, **dict.fromkeys(self.sections, EVERY_DAY)})
-                yield from _read_all(self.declared, (*path, index), [name], known.days)
+                yield from parse_each(self.declared, (*path, index), [name], known.days)
 
 
 def _blackouts(declared: Declared, name: str, settings: BlackoutSection) -> tuple[Blackout, ...]:
     path = ("blackouts", name)
     periods = [
-        period for parsed in _read_all(declared, (*path, "times"), settings.times, blackouts) for period in parsed
+        period for parsed in parse_each(declared, (*path, "times"), settings.times, blackouts) for period in parsed
     ]
     if settings.file is not None:
         from_file = _file(declared, (*path, "file"), settings.file, blackouts)
@@ -132,7 +132,7 @@ def _is_weekday(name: str) -> bool:
     return True
 
 
-def _read_all[T](declared: Declared, path: Path, words: Sequence[str], read: Callable[[str], T]) -> Iterator[T]:
+def parse_each[T](declared: Declared, path: Path, words: Sequence[str], read: Callable[[str], T]) -> Iterator[T]:
     """Parse each word, reporting and skipping the invalid ones."""
     for index, word in enumerate(words):
         try:

@@ -28,12 +28,13 @@ from headworks.config.secrets import secret_hint, secret_problem
 from headworks.connector_api.registry import driver_plugin_of
 from headworks.errors import Error, NotFound, Unavailable
 from headworks.foundation import installer
+from headworks.foundation.local_users import user_name
 from headworks.foundation.procfs import CGROUP_V2_HINT, has_cgroup_v2
 from headworks.model.cluster.replication import Definition, ReplicaMember
 from headworks.model.specs import EnvFile, UnitSpec
 from headworks.model.stage.specs import StageSpec
 from headworks.model.supervision.containers import ENTRYPOINT
-from headworks.native.accounts import account_named, account_of, effective_uid, gid_named, groups_of
+from headworks.native.accounts import account_named, effective_uid, gid_named, groups_of
 from headworks.native.limits import hard_limit
 from headworks.native.paths import HAS_MODE_BITS
 from headworks.native.programs import SYSTEM_PATH, has_directory
@@ -74,7 +75,7 @@ class Checks(Struct, frozen=True):
         return cls(
             machine=True,
             root=effective_uid() == 0,
-            user=_own_name(),
+            user=user_name(effective_uid()),
             environment=dict(os.environ),
             home=None if home is None else os.fspath(home),
             interpreter_dir=os.path.dirname(sys.executable),
@@ -196,7 +197,7 @@ def _check_secrets(declared: Declared, spec: UnitSpec, home: str, pending: froze
 
 
 def _check_rights(declared: Declared, spec: UnitSpec, checks: Checks) -> None:
-    for key, name, exists in (("user", spec.user, _user_exists), ("group", spec.group, _group_exists)):
+    for key, name, exists in (("user", spec.user, user_exists), ("group", spec.group, _group_exists)):
         if name is None:
             continue
         if not exists(name):
@@ -365,7 +366,7 @@ def closed_to(user: str, path: str | os.PathLike[str], permission: int = ENTER) 
 
     `permission` is the permission that the last component must grant.
     """
-    if not _user_exists(user):
+    if not user_exists(user):
         return None
     account = account_named(user)
     groups = groups_of(user, account.pw_gid)
@@ -377,14 +378,8 @@ def closed_to(user: str, path: str | os.PathLike[str], permission: int = ENTER) 
     return None
 
 
-def _own_name() -> str:
-    try:
-        return account_of(effective_uid()).pw_name
-    except KeyError:  # a UID without a passwd entry, common in containers
-        return str(effective_uid())
-
-
-def _user_exists(name: str) -> bool:
+def user_exists(name: str) -> bool:
+    """Whether this machine has the account."""
     try:
         account_named(name)
     except KeyError, ValueError:  # unknown or invalid name

@@ -2,15 +2,15 @@
 
 import math
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from datetime import date
 from operator import or_
 
-from headworks.config.building.calendars import is_over, refuse_text
+from headworks.config.building.calendars import is_over, parse_each
 from headworks.config.building.declared import Declared, KeyPath
 from headworks.config.schema.reports import ANY, WeeklyHours
 from headworks.model.history.reports import DAY_MINUTES, HOURS_MAX, OTHER, PRICES_MAX, SHIFTS_MAX, PriceSpec, ShiftSpec
-from headworks.schedules.calendar import EVERY_DAY, NO_DAY, Calendar, Window, combined
+from headworks.schedules.calendar import EVERY_DAY, NO_DAY, Window, combined
 
 _TIME_OF_DAY = re.compile(r"([01]?[0-9]|2[0-3]):([0-5][0-9])")
 
@@ -71,21 +71,14 @@ def _entry(declared: Declared, path: KeyPath, name: str, hours: WeeklyHours) -> 
         hint = 'write both, as in {days: Mo-Fr, start: "06:00", stop: "14:00"}, or neither for whole days'
         declared.refuse(path, f"`{name}` needs `start` and `stop`", hint)
         return None
-    included = combined(or_, _days(declared, (*path, "days"), hours.days)) or EVERY_DAY
-    days = included - (combined(or_, _days(declared, (*path, "except"), hours.except_)) or NO_DAY)
+    included = combined(or_, parse_each(declared, (*path, "days"), hours.days, declared.calendars.days))
+    excluded = combined(or_, parse_each(declared, (*path, "except"), hours.except_, declared.calendars.days))
+    days = (included or EVERY_DAY) - (excluded or NO_DAY)
     start = 0 if hours.start is None else minute_of_day(declared, (*path, "start"), hours.start)
     stop = 0 if hours.stop is None or hours.stop == "24:00" else minute_of_day(declared, (*path, "stop"), hours.stop)
     if start is None or stop is None:
         return None
     return ShiftSpec(name, start, (stop - start) % DAY_MINUTES or DAY_MINUTES, days)
-
-
-def _days(declared: Declared, path: KeyPath, words: Sequence[str]) -> Iterator[Calendar]:
-    for index, word in enumerate(words):
-        try:
-            yield declared.calendars.days(word)
-        except ValueError as error:
-            refuse_text(declared, (*path, index), error)
 
 
 def minute_of_day(declared: Declared, path: KeyPath, text: str) -> int | None:

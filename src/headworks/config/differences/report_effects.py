@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from headworks.connector_api.lists.dates import ALWAYS, COLUMNS, OPTION
 from headworks.connector_api.lists.device_lists import unpack
+from headworks.foundation.sizes import first_few
 from headworks.model.changes import SettingChange
 from headworks.model.history.reports import SHIFT, MeasureSpec, ReportSpec, ShiftSpec
 from headworks.model.label_selectors import read_label
@@ -178,6 +179,5 @@ def _warning(report: ReportSpec, effect: _Effect, zone: tzinfo) -> str:
     periods = f"the finished periods {' and '.join(bounds)}" if bounds else "all finished periods"
     if not keys:
         return f"the report {report.name} selects other devices, so it can change for {periods}; {_ADVICE}"
-    others = f" and {len(keys) - NAMED_KEYS_MAX:,} more" if len(keys) > NAMED_KEYS_MAX else ""
-    text = f"the report {report.name} changes for {', '.join(keys[:NAMED_KEYS_MAX])}{others} in {periods}"
+    text = f"the report {report.name} changes for {first_few(keys, NAMED_KEYS_MAX)} in {periods}"
     return text if bounds else f"{text}; {_ADVICE}"

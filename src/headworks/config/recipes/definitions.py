@@ -7,6 +7,7 @@ import msgspec
 
 from headworks.errors import Corrupt
 from headworks.foundation import files
+from headworks.foundation.json_files import read_json
 from headworks.home import Layout
 from headworks.model.cluster.replication import Definition
 
@@ -34,10 +35,7 @@ def write_record(home: str | Path, name: str, value: object) -> None:
 
 def read_record(home: str | Path, name: str, shape: Any) -> Any:
     """Read a file that can be recreated. Returns None if it is missing or corrupt."""
-    try:
-        return msgspec.json.decode(Path(home, Layout.REPLICATED, name).read_bytes(), type=shape)
-    except FileNotFoundError, msgspec.DecodeError:
-        return None
+    return read_json(Path(home, Layout.REPLICATED, name), shape)
 
 
 def join_times(home: str | Path) -> dict[str, float]:

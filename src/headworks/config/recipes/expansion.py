@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from pydantic import Field
 
 from headworks.config.building.data import declares_data
-from headworks.config.building.host_checks import Checks, closed_to
+from headworks.config.building.host_checks import Checks, closed_to, user_exists
 from headworks.config.reading.diagnostics import Location
 from headworks.config.reading.layers import MAIN, UNIT, merge
 from headworks.config.reading.suggestions import did_you_mean
@@ -45,7 +45,6 @@ from headworks.home import Layout
 from headworks.model.cluster.replication import Definition, ReplicaMember
 from headworks.model.recipes.bindings import ACCOUNTS
 from headworks.model.recipes.provisions import PLACEHOLDERS, REPLICATED, Provision
-from headworks.native.accounts import account_named
 
 FALLBACK_USER = "nobody"
 _HOOKS = {
@@ -434,19 +433,13 @@ def _user(use: Use, candidates: list[str], checks: Checks) -> str:
     if not checks.root:
         return ""
     explicit = use.context.scope.constant(text_of(use.node.get("user")))
-    user = explicit or next(filter(_user_exists, candidates), FALLBACK_USER)
+    user = explicit or next(filter(user_exists, candidates), FALLBACK_USER)
     if checks.home is not None:
         runtime = Path(os.path.realpath(checks.home), Layout.RUNTIME)
         if closed := closed_to(user, next(filter(Path.exists, (runtime, *runtime.parents)))):
             message = f"`{use.name}` runs as the user `{user}`, who cannot enter {closed}"
             raise Refused(message, hint=f"run `chmod o+x {closed}`, or use a home such as `--home /srv/headworks`")
     return user
-
-
-def _user_exists(name: str) -> bool:
-    with suppress(KeyError, ValueError):
-        return bool(account_named(name))
-    return False
 
 
 def _data_dir(use: Use) -> str:

@@ -5,7 +5,6 @@ A pin outlives the declaration of its service, like the data.
 
 import errno
 import hashlib
-import socket
 from collections.abc import Collection, Sequence
 from pathlib import Path
 
@@ -14,6 +13,7 @@ import msgspec
 from headworks.config.recipes.jars import Jar
 from headworks.errors import Corrupt, Refused
 from headworks.foundation import files
+from headworks.foundation.listening import bind_error
 from headworks.home import Layout
 
 PORT_MAX = 65535
@@ -117,10 +117,5 @@ def _jar_directory(jars: Sequence[str]) -> str:
 
 def is_in_use(port: int) -> bool:
     """Whether a server could not listen on this loopback port."""
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind(("127.0.0.1", port))
-        except OSError as error:
-            return error.errno in (errno.EADDRINUSE, errno.EACCES)
-    return False
+    error = bind_error("127.0.0.1", port)
+    return error is not None and error.errno in (errno.EADDRINUSE, errno.EACCES)

@@ -16,6 +16,7 @@ from headworks.connector_api.lists.findings import Findings
 from headworks.connector_api.lists.formats import ListTable, Selector, TagsFormat
 from headworks.connector_api.lists.titles import normal_title, title_key
 from headworks.errors import Refused
+from headworks.foundation.sizes import first_few
 from headworks.tabular.layout import CsvRow
 
 PATTERNS_MAX = 100
@@ -86,8 +87,7 @@ def _patterns(option: str) -> dict[str, list[str]]:
 
 def _some(values: Mapping[str, object]) -> str:
     names = [value[:80] for value in values if value]
-    more = f" and {len(names) - SHOWN_MAX:,} more" if len(names) > SHOWN_MAX else ""
-    return ", ".join(names[:SHOWN_MAX]) + more or "only empty cells"
+    return first_few(names, SHOWN_MAX) or "only empty cells"
 
 
 def select_device(table: ListTable, tags: TagsFormat) -> list[str]:

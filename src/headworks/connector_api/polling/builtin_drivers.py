@@ -17,7 +17,11 @@ from headworks.connector_api.lists.device_lists import Row
 from headworks.connector_api.polling.addresses import SERVER_COLUMNS, has_valid_server, is_list, listed_server
 from headworks.connector_api.polling.connector import POLLER_OPTIONS, polled_source, write_problem
 from headworks.connector_api.polling.driver import DriverOption, Point
-from headworks.connector_api.polling.fields import FIELDS_MAX, PolledField, check_field_name, split_definition
+from headworks.connector_api.polling.fields import (
+    PolledField,
+    check_polled_fields,
+    split_definition,
+)
 from headworks.connector_api.polling.lists import hosts_format
 from headworks.connector_api.polling.option_columns import column_problems
 from headworks.errors import Refused
@@ -87,16 +91,8 @@ class BuiltinDriver:
         return None
 
     def _check_fields(self, _address: Address, fields: Mapping[str, str]) -> Iterator[FieldProblem]:
-        if not 0 < len(fields) <= FIELDS_MAX:
-            hint = f"write, for example, `fields: {{level: {self.example_field}}}`"
-            yield FieldProblem("", f"`{self.name}:` needs 1 to {FIELDS_MAX} `fields`", hint)
-        for name, text in fields.items():
-            try:
-                check_field_name(name)
-                self._field(text)
-            except ValueError as error:
-                message, _, hint = str(error).partition("; ")
-                yield FieldProblem(name, message, hint)
+        hint = f"write, for example, `fields: {{level: {self.example_field}}}`"
+        return check_polled_fields(fields, self._field, f"`{self.name}:`", hint)
 
     def _check_write(self, _address: Address, definition: str, values: Iterable[FieldValue]) -> Problem | None:
         return write_problem(self._field(definition), values)

@@ -2,9 +2,11 @@
 
 import math
 import re
+from collections.abc import Callable, Iterator, Mapping
 from decimal import Decimal
 from typing import Any
 
+from headworks.connector_api.declaration import FieldProblem, field_problems
 from headworks.connector_api.polling.driver import Point
 from headworks.model.records.field_types import BOOLEAN, DECIMAL, FLOAT64, INT64, TEXT, FieldType
 
@@ -100,3 +102,17 @@ def split_definition(text: str) -> tuple[str, Decimal, Decimal]:
 def scaling_in(match: re.Match[str]) -> tuple[Decimal, Decimal]:
     """The numbers in the optional groups `scale` and `offset`."""
     return Decimal(match["scale"] or 1), Decimal((match["offset"] or "0").replace(" ", ""))
+
+
+def check_polled_fields(
+    fields: Mapping[str, str], parse: Callable[[str], object], source: str, hint: str
+) -> Iterator[FieldProblem]:
+    """`parse` takes a definition, and raises ValueError. `source` and `hint` are for a wrong number of fields."""
+    if not 0 < len(fields) <= FIELDS_MAX:
+        yield FieldProblem("", f"{source} needs 1 to {FIELDS_MAX} `fields`", hint)
+
+    def check(name: str, text: str) -> None:
+        check_field_name(name)
+        parse(text)
+
+    yield from field_problems(fields, check)

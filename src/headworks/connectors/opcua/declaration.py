@@ -13,14 +13,12 @@ from headworks.connector_api.declaration import (
     Scheme,
     any_text,
     choice,
-    interval,
     split_path,
 )
 from headworks.connector_api.lists.device_lists import TAGS_MAX
-from headworks.connector_api.polling.connector import POLLER_OPTIONS
+from headworks.connector_api.polling.connector import POLLER_OPTIONS, duration_up_to
 from headworks.connector_api.servers import file_name, server_problem
 from headworks.connectors.opcua.lists import TAGS
-from headworks.foundation.durations import duration
 from headworks.model.stage.specs import Address
 
 NAME_CHARS_MAX = 128
@@ -45,12 +43,6 @@ def _parse(text: str, declared: Collection[str]) -> Address:
 def _check_node_id(value: str) -> Problem | None:
     hint = "write, for example, `ns=2;s=Tank.Level`, `nsu=URI;i=1001`, or `s=Tank.Level` with the option `namespace`"
     return None if NODE_ID.fullmatch(value) else Problem("invalid node id", hint)
-
-
-def _check_interval(longest: str, value: str) -> Problem | None:
-    if (problem := interval(value)) or 0.01 <= duration(value) <= duration(longest):
-        return problem
-    return Problem(f"`{value}` is out of range", f"use a duration from 10ms to {longest}")
 
 
 def _validate(address: Address) -> Problem | None:
@@ -112,12 +104,12 @@ SOURCE = Connector(
     "headworks.connectors.opcua.runtime.backfill_source:open_source",
     {
         "every": Option(
-            partial(_check_interval, "1m"), "The sampling and publishing interval, from `10ms` to `1m`", "`1s`"
+            partial(duration_up_to, "1m"), "The sampling and publishing interval, from `10ms` to `1m`", "`1s`"
         ),
         "namespace": Option(any_text, "The namespace URI of node ids without `ns=` or `nsu=`", "namespace 0"),
         "subtree": Option(_check_node_id, "Read all variables below this node, instead of `fields`"),
         "sample": Option(
-            partial(_check_interval, "1d"),
+            partial(duration_up_to, "1d"),
             "Store rows of the latest values at this interval, up to `1d`",
             "each change",
         ),
@@ -125,7 +117,7 @@ SOURCE = Connector(
             POLLER_OPTIONS["name"].check, "The key of sampled rows, and the prefix of live values", "the stage's name"
         ),
         "backfill": Option(
-            partial(_check_interval, "30d"),
+            partial(duration_up_to, "30d"),
             "Fill outages from the server's history, back to this age of up to `30d`",
             "none",
         ),

@@ -11,7 +11,7 @@ from urllib.parse import unquote
 from headworks.connector_api.declaration import FieldProblem, Problem, Scheme, split_options
 from headworks.connector_api.polling.addresses import DRIVER_NAME, has_valid_server, is_list
 from headworks.connector_api.polling.connector import polled_source
-from headworks.connector_api.polling.fields import FIELDS_MAX, check_field_name, split_definition
+from headworks.connector_api.polling.fields import check_polled_fields, split_definition
 from headworks.connector_api.polling.lists import hosts_format
 from headworks.model.stage.specs import Address
 
@@ -42,15 +42,7 @@ def _validate(address: Address) -> Problem | None:
 
 
 def _check_fields(_address: Address, fields: Mapping[str, str]) -> Iterator[FieldProblem]:
-    if not 0 < len(fields) <= FIELDS_MAX:
-        yield FieldProblem("", f"a polled source needs 1 to {FIELDS_MAX} `fields`", "write `fields: {NAME: ADDRESS}`")
-    for name, text in fields.items():
-        try:
-            check_field_name(name)
-            split_definition(text)
-        except ValueError as error:
-            message, _, hint = str(error).partition("; ")
-            yield FieldProblem(name, message, hint)
+    return check_polled_fields(fields, split_definition, "a polled source", "write `fields: {NAME: ADDRESS}`")
 
 
 _SCHEME = Scheme("plugin", "a driver", _parse, form="plugin:DRIVER://HOST")

@@ -19,7 +19,11 @@ from headworks.connector_api.declaration import (
 )
 from headworks.connector_api.polling.addresses import NAME_CHARS_MAX
 from headworks.connector_api.polling.connector import POLLER_OPTIONS, polled_source
-from headworks.connector_api.polling.fields import FIELDS_MAX, PolledField, check_field_name, split_definition
+from headworks.connector_api.polling.fields import (
+    PolledField,
+    check_polled_fields,
+    split_definition,
+)
 from headworks.connector_api.servers import TLS_OPTIONS, server_problem
 from headworks.connectors.redis.points import device_name, parse_point
 from headworks.model.report_limits import value_fault
@@ -108,17 +112,13 @@ def _validate_polled(address: Address) -> Problem | None:
 
 
 def _check_fields(_address: Address, fields: Mapping[str, str]) -> Iterator[FieldProblem]:
-    if not 0 < len(fields) <= FIELDS_MAX:
-        hint = "write, for example, `fields: {level: level, running: pump bool}`"
-        yield FieldProblem("", f"polling Redis needs 1 to {FIELDS_MAX} `fields`", hint)
-    for name, text in fields.items():
-        try:
-            check_field_name(name)
-            point_address, scale, offset = split_definition(text)
-            PolledField(parse_point(point_address), scale, offset)
-        except ValueError as error:
-            message, _, hint = str(error).partition("; ")
-            yield FieldProblem(name, message, hint)
+    hint = "write, for example, `fields: {level: level, running: pump bool}`"
+    return check_polled_fields(fields, _parse_field, "polling Redis", hint)
+
+
+def _parse_field(text: str) -> object:
+    point_address, scale, offset = split_definition(text)
+    return PolledField(parse_point(point_address), scale, offset)
 
 
 def _scheme(protocol: str, suffix: str, query: str) -> Scheme:

@@ -20,6 +20,8 @@ from headworks.core.releases.deployed_apps import release_of, units_of
 from headworks.core.releases.release_history import fallbacks
 from headworks.core.releases.upgrade_waves import sequences, waves
 from headworks.core.supervision.service_hours import hours_of
+from headworks.foundation.sizes import first_few
+from headworks.model.cluster.assignments import instance_names
 from headworks.model.cluster.placement import Assignments, Here, may_move
 from headworks.model.events import AssignmentApplied, ReleasePrepared
 from headworks.model.releases.releases import Deployment, Release, Rollout, rollout_name
@@ -129,8 +131,8 @@ def assignment_applied(draft: Draft, event: AssignmentApplied, now: Now) -> None
             _stop_until_next_event(draft, unit, own_stopped, now)
     for name in sorted(({f"{app}/{name}" for name in event.came_started} & draft.instances.keys()) - existing):
         put_instance(draft, draft.instances[name], up=True)
-    named = sorted(_instances(event.units))
-    text = ", ".join(named[:NAMED_MAX]) + (f" and {len(named) - NAMED_MAX} more" if len(named) > NAMED_MAX else "")
+    named = sorted(instance_names(event.units))
+    text = first_few(named, NAMED_MAX)
     record_event(draft, "ShareApplied", app, now, f"assignment of {app} on this node: {text}", instances=named)
 
 
@@ -172,11 +174,3 @@ def _stop_until_next_event(draft: Draft, unit: UnitSpec, stopped: Set[str], now:
     if cursors:
         trigger_state = draft.trigger_states[unit.full_name]
         put_trigger_state(draft, replace(trigger_state, cursors=trigger_state.cursors | cursors))
-
-
-def _instances(units: Mapping[str, Here]) -> list[str]:
-    return [
-        f"{name}.{number}" if number else name
-        for name, numbers in units.items()
-        for number in ((0,) if numbers is None else numbers)
-    ]

@@ -25,6 +25,7 @@ from headworks.core.cluster.handover import all_numbers
 from headworks.core.cluster.own_assignment import staying_instances, to_prepare
 from headworks.core.cluster.placement import matches
 from headworks.core.cluster.view import EMPTY_REPORT, Cluster
+from headworks.foundation.sizes import first_few
 from headworks.model.cluster.assignments import LATER, PlacedUnit, Units, instance_names
 from headworks.model.cluster.placement import Here
 from headworks.model.health.conditions import Condition
@@ -124,7 +125,7 @@ def _missing_fault(cluster: Cluster, app: str, node: str, instances: list[Missin
 
 
 def _subject(app: str, names: list[str]) -> str:
-    listed = ", ".join(names[:NAMED_MAX]) + (f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else "")
+    listed = first_few(names, NAMED_MAX)
     return f"instances {listed} of {app} are" if len(names) > 1 else f"instance {listed} of {app} is"
 
 

@@ -13,9 +13,8 @@ from msgspec.structs import replace
 
 from headworks.core.cluster.own_assignment import to_prepare
 from headworks.core.cluster.view import Cluster
+from headworks.foundation.sizes import first_few
 from headworks.model.cluster.assignments import UNPREPARED, ClusterApp, NodeRollout
-
-NAMED_MAX = 5
 
 
 def is_awaited(cluster: Cluster, node: str) -> bool:
@@ -79,12 +78,8 @@ def with_pending(cluster: Cluster, name: str, app: ClusterApp, targets: Collecti
     if not pending:
         return app
     overdue = cluster.overdue.get(name, {}).keys() - cluster.silent
-    text = _listed([node for node in pending if node not in overdue])
-    if unprepared := _listed([node for node in pending if node in overdue]):
+    text = first_few([node for node in pending if node not in overdue])
+    if unprepared := first_few([node for node in pending if node in overdue]):
         text = f"{text} (offline) and " * bool(text) + f"{unprepared} {UNPREPARED}"
     confirmed = sum(cluster.report(node, name).release == app.current for node in targets)
     return replace(app, ended=(*app.ended[:-1], replace(ended, pending=text, nodes=min(ended.nodes, confirmed))))
-
-
-def _listed(nodes: list[str]) -> str:
-    return ", ".join(nodes[:NAMED_MAX]) + (f" and {len(nodes) - NAMED_MAX} more" if nodes[NAMED_MAX:] else "")

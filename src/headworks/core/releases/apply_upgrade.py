@@ -27,6 +27,7 @@ from headworks.core.releases.upgrade_waves import changed_units, units_in_wave, 
 from headworks.core.releases.upgrades import begin_queued, name_of, reject, start_tasks, units_of_wave
 from headworks.core.releases.verdicts import release_on_trial, trials_of
 from headworks.core.supervision.operator_requests import prune_closed, stop
+from headworks.foundation.sizes import first_few
 from headworks.model import actions as a
 from headworks.model.cluster.assignments import BY
 from headworks.model.keys import deployment_key, release_key
@@ -71,8 +72,7 @@ def enter_wave(draft: Draft, decision: a.EnterWave, now: Now) -> None:
     changed = [name for name in units if not rollout.is_back or _is_service(draft, name)]
     if changed:
         target = name_of(draft, decision.app, rollout.old if rollout.is_back else rollout.new)
-        named = ", ".join(sorted(changed)[:NAMED_MAX])
-        named += f" and {len(changed) - NAMED_MAX} more" if len(changed) > NAMED_MAX else ""
+        named = first_few(sorted(changed), NAMED_MAX)
         record_event(draft, "UpgradeWave", decision.app, now, f"updating {named} to {decision.app} {target}")
 
 

@@ -26,6 +26,7 @@ from headworks.core.scheduling.fire_times import Repeating, instants
 from headworks.core.scheduling.overlap import for_request, to_restart, with_restart
 from headworks.core.supervision import dependencies, restart, standby
 from headworks.core.supervision.start_blockers import effect_of_pause
+from headworks.foundation.sizes import first_few
 from headworks.model.actions import CloseRequest
 from headworks.model.events import RecordsArchived, Requested, SignalSent
 from headworks.model.keys import instance_key, request_key
@@ -481,8 +482,7 @@ def _interrupted_note(state: State, spec: UnitSpec | None, instance: Instance) -
         return ""
     has_input = last.trigger_input is not None or last.nominal_at is not None or bool(last.after)
     command = f"`hw run {instance.unit}{f' --again {last.id}' if has_input else ''}`"
-    more = f" and {len(after) - FOLLOWERS_MAX} more" if len(after) > FOLLOWERS_MAX else ""
-    follows = f", so {', '.join(after[:FOLLOWERS_MAX])}{more} will not be triggered" if after else ""
+    follows = f", so {first_few(after, FOLLOWERS_MAX)} will not be triggered" if after else ""
     return f", but the interrupted run {last.id} will not be repeated{follows} (rerun it with {command})"
 
 

@@ -1,7 +1,5 @@
 """The fast path of `extraction.py`, for numeric columns of an archive: no row becomes a Python object. Pure."""
 
-from array import array
-from collections.abc import Sequence
 from math import nan
 from typing import Any
 
@@ -11,6 +9,7 @@ import pyarrow.compute as pc
 from headworks.foundation.redact import Redactor
 from headworks.historian.charts.extraction import Extract, Points
 from headworks.historian.charts.request import NAME_CHARS_MAX, RECORD_TIME, SERIES_MAX, TIME_S_MAX, Selection
+from headworks.history.series.archive_points import array_of
 from headworks.model.signals.device_values import UNSET_BEFORE_MS
 
 
@@ -47,11 +46,6 @@ def _points(rows: pa.Table) -> dict[str, Points]:
     if pc.any(pc.less(rows["time"][1:], rows["time"][:-1])).as_py():
         rows = rows.sort_by("time")
     present = {field: rows.select(["time", field]).drop_null() for field in rows.column_names[2:]}
-    return {field: Points(_array("q", pair[0]), _array("d", pair[1])) for field, pair in present.items() if len(pair)}
-
-
-def _array(code: str, column: pa.ChunkedArray) -> Sequence[Any]:
-    result = array(code)
-    for chunk in filter(len, column.chunks):
-        result.frombytes(chunk.buffers()[1].slice(chunk.offset * result.itemsize, len(chunk) * result.itemsize))
-    return result
+    return {
+        field: Points(array_of("q", pair[0]), array_of("d", pair[1])) for field, pair in present.items() if len(pair)
+    }

@@ -14,6 +14,7 @@ lazy import pyarrow as pa
 lazy import pyarrow.parquet as pq
 
 from headworks.foundation import files
+from headworks.foundation.json_files import read_json
 from headworks.history.files.file_names import DAY_MS, day_of
 from headworks.history.files.origin import NO_TOPIC, file_origin
 from headworks.history.files.original_files import Footer
@@ -148,9 +149,7 @@ def lineage_path(directory: Path, prefix: str) -> Path:
 
 def read_lineage(path: Path) -> Lineage:
     """If the file is missing or damaged, no merged file counts as complete."""
-    with suppress(FileNotFoundError, msgspec.DecodeError):
-        return msgspec.json.decode(path.read_bytes(), type=Lineage)
-    return Lineage()
+    return read_json(path, Lineage) or Lineage()
 
 
 def committed_lineage(storage: DirectoryStorage, writer: str) -> Lineage:

@@ -18,6 +18,7 @@ import msgspec
 
 from headworks.foundation import files
 from headworks.foundation.disk_space import DISK_FULL, disk_space
+from headworks.foundation.json_files import read_json
 from headworks.foundation.timeline import Moment
 from headworks.history.files.auxiliary_files import RECOVERABLE
 from headworks.history.files.file_names import FileName, stage_names
@@ -116,9 +117,7 @@ class RecoverableFiles:
             files.remove_durably(self._retention_path)
 
     def _retention(self) -> _Retention:
-        with suppress(FileNotFoundError, msgspec.DecodeError):
-            return msgspec.json.decode(self._retention_path.read_bytes(), type=_Retention)
-        return _Retention()
+        return read_json(self._retention_path, _Retention) or _Retention()
 
     def _is_within_day(self, retention: _Retention, now: Moment) -> bool:
         """A low disk ends the day early."""

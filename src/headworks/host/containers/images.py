@@ -17,6 +17,7 @@ import msgspec
 
 from headworks.errors import Refused, Unavailable
 from headworks.foundation import files
+from headworks.foundation.json_files import read_json
 from headworks.foundation.timeline import timeline_of
 from headworks.home import Layout
 from headworks.host.containers.pins import read_pins, release_images, write_pins
@@ -218,10 +219,7 @@ class ImageStore:
 
 
 def _read_record(path: Path) -> StoredImage | None:
-    try:
-        return msgspec.json.decode(path.read_bytes(), type=StoredImage)
-    except FileNotFoundError, msgspec.DecodeError:
-        return None
+    return read_json(path, StoredImage)
 
 
 @contextmanager

@@ -18,6 +18,7 @@ from pathlib import Path
 import msgspec
 
 from headworks.foundation import files
+from headworks.foundation.json_files import read_json
 from headworks.host.releases.folders import AppFolder, remove_orphans
 from headworks.host.releases.sources import ENVIRONMENT, NOT_SOURCE
 
@@ -38,10 +39,7 @@ class BuildNotes(msgspec.Struct, frozen=True, omit_defaults=True):
 
 def read_notes(app: AppFolder, release: str) -> BuildNotes:
     """The notes of a release; empty if it has none."""
-    try:
-        return msgspec.json.decode((app.built / f"{release}{NOTES}").read_bytes(), type=BuildNotes)
-    except OSError, ValueError:
-        return BuildNotes()
+    return read_json(app.built / f"{release}{NOTES}", BuildNotes, ignores=OSError) or BuildNotes()
 
 
 def write_notes(app: AppFolder, release: str, notes: BuildNotes) -> None:

@@ -22,10 +22,11 @@ import msgspec
 
 from headworks.errors import Refused
 from headworks.foundation import files
+from headworks.foundation.file_locks import locked_directory
+from headworks.foundation.json_files import read_json
 from headworks.host.releases.folders import AppFolder
 from headworks.model.health.conditions import Condition, Kind
 from headworks.native.accounts import effective_uid
-from headworks.native.locks import lock_file, open_lock
 
 RECORD = ".headworks-shared"
 SUPERSEDED = ".superseded"
@@ -44,7 +45,7 @@ def adopt(app: AppFolder, release: str, name: str) -> bool:
     """Start sharing a path in an existing release. Returns whether data was moved, or raises Refused."""
     directory, name = app.versions / release, name.rstrip("/")
     path, target = directory / name, app.data / name
-    with _locked(app), _wrap_os_errors(path, target):
+    with locked_directory(app.path), _wrap_os_errors(path, target):
         if not directory.is_dir() or (name in _read_links(directory) and os.path.lexists(path)):
             return False
         has_data = _is_private(directory, name) and _has_data(path)
@@ -68,7 +69,7 @@ def reconcile(app: AppFolder, starting: str = "") -> list[Refused]:
     failures: list[Refused] = []
     if all(directory.name == starting for directory, _ in _private_copies(app)):
         return failures
-    with _locked(app):
+    with locked_directory(app.path):
         for name, paths in _copies_by_name(app).items():
             try:
                 with _wrap_os_errors(paths[-1], app.data / name):
@@ -171,10 +172,7 @@ def _private_copies(app: AppFolder) -> Iterator[tuple[Path, str]]:
 
 
 def _read_links(release: Path) -> set[str]:
-    try:
-        return msgspec.json.decode((release / RECORD).read_bytes(), type=set[str])
-    except OSError, ValueError:
-        return set()
+    return read_json(release / RECORD, set[str], ignores=OSError) or set()
 
 
 def _is_inside(release: Path, name: str) -> bool:
@@ -193,16 +191,6 @@ def _has_data(path: Path) -> bool:
 def _is_same(path: Path, other: Path) -> bool:
     filecmp.clear_cache()
     return other.is_file() and filecmp.cmp(path, other, shallow=False)
-
-
-@contextmanager
-def _locked(app: AppFolder) -> Iterator[None]:
-    lock = open_lock(app.path)
-    try:
-        lock_file(lock)
-        yield
-    finally:
-        os.close(lock)
 
 
 @contextmanager

@@ -10,12 +10,11 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
+from headworks.foundation.sizes import first_few
 from headworks.model.cluster.replication import MemberReport, ServiceHealth
 from headworks.model.recipes.provisions import REPLICATED
 from headworks.model.specs import UnitSpec
 from headworks.names import EVERY, short
-
-NAMED_MAX = 5  # per sentence
 
 
 class SingleCopy(Struct, frozen=True, order=True):
@@ -92,12 +91,12 @@ def assess(
     risks = [f"only {copy.node} has {copy.label}" for copy in essential]
     risks += [_describe(service) for service in services if len(service.synced) <= service.required]
     if cut_off := sorted(node for node, facts in servers.items() if facts.store_unreachable):
-        risks.append(f"the cluster store is unreachable from {_join_truncated(cut_off)}")
+        risks.append(f"the cluster store is unreachable from {first_few(cut_off)}")
     if len(responses.keys() & local_facts.servers) == 1:
         risks.append(f"{local_node} is the only reachable server")
     risks += _alert_risks(servers)
     apps = _apps_at_risk([item for facts in nodes.values() for item in facts.dependencies], services)
-    risks += [f"app {app} depends on {_join_truncated(causes)}" for app, causes in apps.items()]
+    risks += [f"app {app} depends on {first_few(causes)}" for app, causes in apps.items()]
     copies = {*essential, *(copy for facts in nodes.values() for copy in facts.single_copy)}
     copies |= {SingleCopy("data", item.name, item.members[0].node) for item in services if len(item.members) == 1}
     summary = "does not survive the loss of a node" if risks else "survives the loss of any one node"
@@ -108,10 +107,10 @@ def assess(
     for copy in sorted(copies.difference(essential)):
         holders[copy.label] += filter(None, [copy.node])
     if holders:
-        labels = [f"{label} on {_join_truncated(names)}" if names else label for label, names in holders.items()]
-        details.append(f"only one copy: {_join_truncated(labels, '; ')}")
+        labels = [f"{label} on {first_few(names)}" if names else label for label, names in holders.items()]
+        details.append(f"only one copy: {first_few(labels, separator='; ')}")
     if unknown:
-        details.append(f"the data on {_join_truncated(unknown)} was not checked")
+        details.append(f"the data on {first_few(unknown)} was not checked")
     return FaultTolerance(
         not risks, summary, details, risks, services, sorted(copies), local_facts.unverified, unknown, [*apps]
     )
@@ -123,7 +122,7 @@ def _alert_risks(servers: Mapping[str, Redundancy]) -> list[str]:
     if len(senders) > 1 or not unable:
         return []
     subject = f"only {senders[0]}" if senders else "no server"
-    return [f"{subject} can send alerts; run `hw alert test` on {_join_truncated(unable)}"]
+    return [f"{subject} can send alerts; run `hw alert test` on {first_few(unable)}"]
 
 
 def _apps_at_risk(dependencies: list[Dependency], services: list[ServiceHealth]) -> dict[str, list[str]]:
@@ -157,7 +156,3 @@ def _services(servers: Mapping[str, Redundancy]) -> Iterator[ServiceHealth]:
     for name, service in sorted(newest.items()):
         if members := [reports.get((name, member.node, member.id), member) for member in service.members]:
             yield replace(service, members=members, leaving=[])
-
-
-def _join_truncated(names: list[str], separator: str = ", ") -> str:
-    return separator.join(names[:NAMED_MAX]) + (f" and {len(names) - NAMED_MAX} more" if names[NAMED_MAX:] else "")

@@ -12,6 +12,7 @@ from typing import Literal
 
 import msgspec
 
+from headworks.foundation.sizes import first_few
 from headworks.model.releases.installations import Installation
 from headworks.model.specs import PlatformSpec, UnitSpec, Upgrade
 
@@ -135,7 +136,7 @@ def rollout_name(app: str) -> str:
 
 def untested_note(app: str, release: str, units: Sequence[str]) -> str:
     """Describe a release with untested services. Their names lack the app, so all nodes give the same text."""
-    named = ", ".join(units[:NAMED_MAX]) + (f" and {len(units) - NAMED_MAX} more" if units[NAMED_MAX:] else "")
+    named = first_few(units, NAMED_MAX)
     start = "their next start" if len(units) > 1 else "its next start"
     return f"{app} {release} is not tested yet: the smoke tests of {named} run at {start}"
 

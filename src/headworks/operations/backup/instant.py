@@ -13,18 +13,18 @@ import math
 import os
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
 
 from headworks.client.boot import pid_of
 from headworks.errors import Unavailable
+from headworks.foundation.file_locks import locked_directory
 from headworks.home import Layout
 from headworks.native import pausing, signals
 from headworks.native.files import O_NONBLOCK, open_descriptor, read_at
 from headworks.native.limits import open_files_limits, set_open_files_limit
-from headworks.native.locks import lock_file, open_lock
 from headworks.operations.backup.selection import entries
 from headworks.store.sqlite.backup import SqliteSnapshot
 from headworks.store.sqlite.folder_lock import lock_directory
@@ -119,15 +119,9 @@ def instant_of(home: Path, *others: Participants) -> Iterator[Instant]:
         set_open_files_limit(soft)
 
 
-@contextmanager
-def _pause_lock(home: Path) -> Iterator[None]:
+def _pause_lock(home: Path) -> AbstractContextManager[None]:
     """Otherwise one backup could resume the processes while another is still opening their files."""
-    lock = open_lock(home)
-    try:
-        lock_file(lock)
-        yield
-    finally:
-        os.close(lock)
+    return locked_directory(home)
 
 
 def _writers(home: Path) -> dict[str, int]:

@@ -11,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from headworks.config.reading.applied_from import applied_from
+from headworks.foundation.sizes import first_few
 from headworks.history.files.auxiliary_files import is_archive_scratch
 from headworks.home import Layout
 from headworks.model.offsite import offsite_settings
@@ -55,8 +56,7 @@ def save_directory(home: Path, state: State, archive: Archive, exclusions: Exclu
 def _report_others(folder: str, tops: list[str], reason: str, exclusions: Exclusions) -> None:
     names = [top for top in tops if any(unsaved_files(os.path.join(folder, top), exclusions))]
     if names:
-        more = f" and {len(names) - NAMES_MAX:,} more" if len(names) > NAMES_MAX else ""
-        exclusions.report.omit(f"{', '.join(names[:NAMES_MAX])}{more} in {folder}", reason, expected=True)
+        exclusions.report.omit(f"{first_few(names, NAMES_MAX)} in {folder}", reason, expected=True)
 
 
 class _Listing:

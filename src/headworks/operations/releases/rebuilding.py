@@ -22,13 +22,13 @@ from headworks.client.responses import Request, Units
 from headworks.errors import Error, NotFound, Refused
 from headworks.exit_codes import Exit
 from headworks.foundation import files
+from headworks.foundation.file_locks import locked_directory
 from headworks.host.releases.build_records import build_directory, read_notes, release_entries, source_of, write_notes
 from headworks.host.releases.defects import Defect, find_defect
 from headworks.host.releases.folders import AppFolder, ReleaseFolder, remove_atomically
 from headworks.host.releases.shared_paths import RECORD, reconcile, record_links
 from headworks.host.releases.shared_sources import kept_source, with_remote_services
 from headworks.host.releases.sources import copy_source
-from headworks.native.locks import lock_file, open_lock
 from headworks.operations.listener import Listener
 from headworks.operations.releases.build_account import check_owner, network_settings
 from headworks.operations.releases.deployment import failure_text, platform_context, with_stored_lists
@@ -79,17 +79,12 @@ class Rebuild:
         check_owner(self._client.home)
         if not self._app.has(self._release):
             raise NotFound(f"cannot rebuild {self._label}: {self._path} does not exist", hint="deploy the app again")
-        lock = open_lock(self._app.versions)
+        waiting = f"waiting for another rebuild of {self._app.name}"
         try:
-            try:
-                lock_file(lock, wait=False)
-            except BlockingIOError:
-                self._listener.step(f"waiting for another rebuild of {self._app.name}")
-                lock_file(lock)
-            self._restore_previous()
-            yield
+            with locked_directory(self._app.versions, lambda: self._listener.step(waiting)):
+                self._restore_previous()
+                yield
         finally:
-            os.close(lock)
             self._app.notify()
 
     def _attempt(self, defect: Defect | None, environment: Mapping[str, str]) -> None:

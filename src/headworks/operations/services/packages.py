@@ -15,8 +15,8 @@ from headworks.config.recipes.pins import PREFIX_FILE, PinnedPrograms
 from headworks.config.recipes.programs import download_alternative
 from headworks.errors import Unavailable
 from headworks.foundation import files
+from headworks.foundation.file_locks import locked_directory
 from headworks.home import Layout
-from headworks.native.locks import lock_file, open_lock
 from headworks.operations.services import maven
 from headworks.operations.services.conda import SOURCE_VARIABLE, CondaChannel, Progress, configured_source
 
@@ -79,13 +79,7 @@ def newest_version(home: Path, programs: PinnedPrograms, progress: Progress) -> 
 def scratch_in(directory: Path, progress: Progress) -> Iterator[Path]:
     """Lock a directory and provide an empty scratch directory in it, discarding that of an interrupted command."""
     scratch = directory / ".headworks-scratch"
-    lock = open_lock(directory)
-    try:
-        try:
-            lock_file(lock, wait=False)
-        except BlockingIOError:
-            progress(f"waiting for another command that writes to {directory}")
-            lock_file(lock)
+    with locked_directory(directory, lambda: progress(f"waiting for another command that writes to {directory}")):
         shutil.rmtree(scratch, ignore_errors=True)
         private = scratch / str(os.getpid())  # the micromamba of a killed command may still be writing
         private.mkdir(mode=0o700, parents=True)
@@ -93,8 +87,6 @@ def scratch_in(directory: Path, progress: Progress) -> Iterator[Path]:
             yield private
         finally:
             shutil.rmtree(scratch, ignore_errors=True)
-    finally:
-        os.close(lock)
 
 
 @contextmanager

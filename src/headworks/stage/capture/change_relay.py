@@ -29,7 +29,7 @@ from headworks.records.captured_changes import (
     with_change,
 )
 from headworks.records.frames import Frame
-from headworks.records.sql.expressions import Origin, result_origins, usage_of
+from headworks.records.sql.expressions import Origin, computes, result_origins, usage_of
 from headworks.records.sql.statements import ALONE, METADATA_COLUMNS, columns_of, missing_columns, state_references
 from headworks.records.typed_records import CACHED_HEADERS_MAX, declared_types, decode_fields, without_types
 from headworks.stage.capture.query_watch import QueryWatch
@@ -57,8 +57,7 @@ class ChangeRelay:
 
     def _selects(self, column: str) -> bool:
         """Whether the query computes this metadata column."""
-        unchanged = Origin(sources=(column,))
-        return bool(self._sql) and result_origins(self._sql, {column: unchanged}).get(column, unchanged) != unchanged
+        return bool(self._sql) and computes(self._sql, column)
 
     def apply(self, transform: Callable[[Sequence[Record]], Result], records: Sequence[Record]) -> Result:
         """Transform a batch in one call. Raises Conflict if the query uses a column that the source has lost."""

@@ -29,8 +29,8 @@ import msgspec
 
 from headworks.errors import Corrupt, Error, Unavailable
 from headworks.model.home_format import FORMAT
-from headworks.store.changes import deletion, plan_changes
-from headworks.store.errors import LeaseNotFound, OldTables, QuotaExceeded, TooLarge
+from headworks.store.changes import check_lease, check_quota, deletion, plan_changes
+from headworks.store.errors import OldTables
 from headworks.store.sqlite.lease_timers import LeaseTimers
 from headworks.store.types import (
     Batch,
@@ -267,23 +267,10 @@ class Tables:
     def _check_puts(self, puts: Sequence[Put]) -> None:
         if puts and self._quota_bytes:
             self._size_bytes = self._size_bytes or self.size_bytes()
-            if self._size_bytes > self._quota_bytes:
-                raise QuotaExceeded(
-                    f"cannot write to the store: it uses {self._size_bytes} bytes, and its quota is "
-                    f"{self._quota_bytes}",
-                    hint="delete unused keys; deletes are always allowed",
-                    size_bytes=self._size_bytes,
-                )
+            check_quota(self._size_bytes, self._quota_bytes)
         for lease in {put.lease for put in puts if put.lease}:
-            if not self.beats.is_alive(lease):
-                raise LeaseNotFound(
-                    f"cannot attach a key to lease {lease}: it has expired or was revoked", hint="request a new lease"
-                )
             keys = {entry.key for entry in self._leased(lease)} | {put.key for put in puts if put.lease == lease}
-            if len(keys) > self._limits.lease_keys_max:
-                raise TooLarge(
-                    f"cannot attach {len(keys)} keys to one lease", hint=f"the limit is {self._limits.lease_keys_max}"
-                )
+            check_lease(lease, len(keys), self._limits.lease_keys_max, is_alive=self.beats.is_alive(lease))
 
     def _leased(self, lease: int) -> list[Entry]:
         rows = self.db.execute(f"SELECT {ENTRY} FROM entry WHERE lease = ? AND lease <> 0 ORDER BY key", (lease,))

@@ -11,8 +11,8 @@ from collections.abc import Container, Sequence
 import msgspec
 from msgspec import Struct
 
-from headworks.store.changes import deletion, plan_changes
-from headworks.store.errors import LeaseNotFound, QuotaExceeded, TooLarge
+from headworks.store.changes import check_lease, check_quota, deletion, plan_changes
+from headworks.store.errors import LeaseNotFound
 from headworks.store.types import (
     Delete,
     Entry,
@@ -21,7 +21,6 @@ from headworks.store.types import (
     GetResult,
     Limits,
     List,
-    Op,
     Put,
     Result,
     Txn,
@@ -166,24 +165,13 @@ class Draft:
     def _is_ended(self, lease: int) -> bool:
         return lease in self._ended or any(end.lease == lease for end in self.ends)
 
-    def _check_puts(self, puts: Sequence[Op]) -> None:
-        if puts and self._replica.size_bytes > self._rules.quota_bytes:
-            raise QuotaExceeded(
-                f"cannot write to the store: it uses {self._replica.size_bytes} bytes, and its quota is "
-                f"{self._rules.quota_bytes}",
-                hint="delete unused keys; deletes are always allowed",
-                size_bytes=self._replica.size_bytes,
-            )
-        keys: dict[int, set[str]] = {}
-        for put in puts:
-            if type(put) is Put and put.lease:
-                keys.setdefault(put.lease, {entry.key for entry in self._replica.leased(put.lease)}).add(put.key)
-        for lease, leased in keys.items():
-            if self._is_ended(lease):
-                raise LeaseNotFound(
-                    f"cannot attach a key to lease {lease}: it has expired or was revoked", hint="request a new lease"
-                )
-            if len(leased) > self._rules.limits.lease_keys_max:
-                hint = f"the limit is {self._rules.limits.lease_keys_max}"
-                raise TooLarge(f"cannot attach {len(leased)} keys to one lease", hint=hint)
-        self.leases.update(keys)
+    def _check_puts(self, puts: Sequence[Put]) -> None:
+        if puts:
+            check_quota(self._replica.size_bytes, self._rules.quota_bytes)
+        leases = dict.fromkeys(put.lease for put in puts if put.lease)
+        for lease in leases:
+            keys = {entry.key for entry in self._replica.leased(lease)} | {
+                put.key for put in puts if put.lease == lease
+            }
+            check_lease(lease, len(keys), self._rules.limits.lease_keys_max, is_alive=not self._is_ended(lease))
+        self.leases.update(leases)

@@ -18,7 +18,6 @@ from headworks.home import Layout
 from headworks.streams.log.segment import base_offsets
 lazy from headworks.streams.log.log import Log
 
-DISCOVERY_INTERVAL_MS = 5000
 RESERVED = {"events", "logs", "store.changes", "__consumer_offsets", "__transaction_state"}
 
 

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from uuid import UUID
 
 from headworks.errors import Conflict, Corrupt, Refused
+from headworks.foundation.sizes import first_few
 from headworks.model.scheduling.trigger_input import TRIGGER_GROUP
 from headworks.model.stage.specs import READS_NO_MORE, is_of_other_topic, target_of_group
 from headworks.streams.client.interface import END, START, KafkaClient, TopicPartition
@@ -132,8 +133,7 @@ def check_movable(group: str) -> None:
 def members_text(members: Iterable[tuple[str, str]]) -> str:
     """Format members as `'billing' on 10.0.0.7, …`. Ids are quoted because clients choose them. Pure."""
     names = sorted(f"{client[:CLIENT_ID_CHARACTERS_MAX]!r} on {host.removeprefix('/')}" for client, host in members)
-    others = len(names) - MEMBERS_NAMED_MAX
-    return ", ".join(names[:MEMBERS_NAMED_MAX]) + (f" and {others} more" if others > 0 else "")
+    return first_few(names, MEMBERS_NAMED_MAX)
 
 
 def check_no_members(cluster: KafkaClient, group: str, hint: str = "stop its consumers first") -> None:

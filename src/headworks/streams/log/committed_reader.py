@@ -15,8 +15,8 @@ from pathlib import Path
 from headworks.streams.log.producer_state import CONTROL, TRANSACTIONAL
 from headworks.streams.log.reader import Reader
 from headworks.streams.log.record_batch import Record, unpack
-from headworks.streams.log.recovery.inventory import POINT_NAME
-from headworks.streams.log.recovery.recovery_point import RecoveryPoint, decode_point
+from headworks.streams.log.recovery.inventory import read_point
+from headworks.streams.log.recovery.recovery_point import RecoveryPoint
 from headworks.streams.log.recovery.scan import CHUNK_BYTES, ScannedBatch
 from headworks.streams.log.segment import base_offsets, boot_id
 from headworks.streams.log.transaction_marker import read_end_marker
@@ -45,7 +45,7 @@ class CommittedReader:
 
     def end(self) -> int:
         """The offset after the last durable record. It never decreases unless the topic is recreated."""
-        point = self._point()
+        point = read_point(self.folder)
         if point is None:
             return 0
         segments = base_offsets(self.folder)
@@ -79,7 +79,7 @@ class CommittedReader:
 
     def _synced(self, offset: int, bytes_max: int) -> list[ScannedBatch]:
         """Read only durable batches. The broker writes the recovery point after each sync."""
-        point = self._point()
+        point = read_point(self.folder)
         batches = self._reader.batches(offset, bytes_max) if point else []
         if not batches or point is None:
             return []
@@ -92,12 +92,6 @@ class CommittedReader:
     def _durable_bytes(self, point: RecoveryPoint) -> int:
         """The durable size of the segment. The broker counts bytes as written once they are in the redo log."""
         return point.trusted(point.base_offset, boot_id())
-
-    def _point(self) -> RecoveryPoint | None:
-        try:
-            return decode_point((self.folder / POINT_NAME).read_bytes())
-        except FileNotFoundError:
-            return None
 
 
 def decided_records(batches: Iterable[ScannedBatch], offset: int) -> tuple[list[Record], int]:

@@ -12,9 +12,8 @@ from itertools import pairwise
 from headworks.errors import Corrupt
 from headworks.streams.log.reader import Reader
 from headworks.streams.log.record_batch import Record, unpack
-from headworks.streams.log.recovery.inventory import POINT_NAME
+from headworks.streams.log.recovery.inventory import read_point
 from headworks.streams.log.recovery.quarantine import TO_THE_END, DamagedRange, scan_journal
-from headworks.streams.log.recovery.recovery_point import decode_point
 from headworks.streams.log.recovery.scan import CHUNK_BYTES, ScannedBatch
 from headworks.streams.log.segment import base_offsets, boot_id, reading
 
@@ -97,10 +96,7 @@ class JournalReader(Reader):
         following = next((other for other in base_offsets(self.folder) if other > base), -1)
         if following >= 0:
             return following, 0, following
-        try:
-            point = decode_point((self.folder / POINT_NAME).read_bytes())
-        except FileNotFoundError:
-            point = None
+        point = read_point(self.folder)
         if point is None or point.base_offset != base:
             return -1, 0, -1
         return -1, point.trusted(base, boot_id()), point.promised_end(boot_id())

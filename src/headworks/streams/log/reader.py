@@ -17,8 +17,7 @@ from headworks.errors import Corrupt, NotFound
 from headworks.native.files import open_descriptor, read_at, read_file
 from headworks.streams.log import index
 from headworks.streams.log.record_batch import Record, unpack
-from headworks.streams.log.recovery.inventory import PLAN_NAME, POINT_NAME, Inventory, current_segments, lost_segments
-from headworks.streams.log.recovery.recovery_point import decode_point
+from headworks.streams.log.recovery.inventory import PLAN_NAME, Inventory, current_segments, lost_segments, read_point
 from headworks.streams.log.recovery.scan import (
     CHUNK_BYTES,
     DamagedBatch,
@@ -304,10 +303,7 @@ class Reader:
 
     def _promised(self, base: int) -> int:
         """The size of a segment according to the recovery point, or 0 if that refers to another segment."""
-        try:
-            point = decode_point((self.folder / POINT_NAME).read_bytes())
-        except FileNotFoundError:
-            return 0
+        point = read_point(self.folder)
         return point.trusted(base, boot_id()) if point else 0
 
     def _is_current(self, fd: int, base: int) -> bool:

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from uuid import UUID
 
 from headworks.streams.protocol.api import Api, Chunks
-from headworks.streams.protocol.fields import ENTRIES_MAX, malformed, read_uvarint, write_uvarint
+from headworks.streams.protocol.fields import ENTRIES_MAX, malformed, read_uvarint, skip_tags, write_uvarint
 
 BY_ID = 13  # the first version that names topics by id
 WITHOUT_REPLICA = 15  # the first version without a replica id
@@ -131,7 +131,7 @@ def _read(data: bytes, at: int, version: int) -> FetchRequest:
         count, at = _count(data, at, flexible)
         partitions, at = _partitions(data, at, count, version)
         if flexible:
-            at = _skip_tags(data, at)
+            at = skip_tags(data, at)
         topics.append((topic, partitions))
     return FetchRequest(wait_ms, bytes_min, bytes_max, isolation, session, topics)
 
@@ -148,17 +148,8 @@ def _partitions(data: bytes, at: int, count: int, version: int) -> tuple[list[Re
     for _ in range(count):
         fields = form.unpack_from(data, at)
         partitions.append(_requested(fields if version >= 9 else (fields[0], -1, *fields[1:])))
-        at = _skip_tags(data, at + form.size - 1) if flexible else at + form.size
+        at = skip_tags(data, at + form.size - 1) if flexible else at + form.size
     return partitions, at
-
-
-def _skip_tags(data: bytes, at: int) -> int:
-    count, at = read_uvarint(data, at)
-    for _ in range(count):
-        _, at = read_uvarint(data, at)
-        size, at = read_uvarint(data, at)
-        at += size
-    return at
 
 
 def _write_flexible(response: FetchResponse) -> Chunks:

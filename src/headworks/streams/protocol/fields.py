@@ -82,6 +82,18 @@ def read_uvarint(data: bytes | memoryview, at: int) -> tuple[int, int]:
             raise malformed("unterminated varint")
 
 
+def skip_tags(data: bytes | memoryview, at: int) -> int:
+    """The position after the tagged fields that begin at `at`."""
+    if data[at] == 0:
+        return at + 1
+    count, at = read_uvarint(data, at)
+    for _ in range(count):
+        _, at = read_uvarint(data, at)
+        size, at = read_uvarint(data, at)
+        at += size
+    return at
+
+
 def write_uvarint(out: bytearray, value: int) -> None:
     """The inverse of `read_uvarint`."""
     while value > 0x7F:

@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from headworks.errors import Refused
 from headworks.streams.protocol.api import Api, ApiVersions, Chunks
-from headworks.streams.protocol.fields import malformed, read_uvarint
+from headworks.streams.protocol.fields import malformed, skip_tags
 
 FRAME_BYTES_MAX = 100 * 1024 * 1024
 BUFFER_BYTES_MIN = 16 * 1024
@@ -102,11 +102,7 @@ def read_request_header(frame: memoryview, kinds: dict[int, type[Api]]) -> Reque
         if kind is None:
             raise Refused(f"cannot handle the request: API key {key} is not supported", code="unsupported")
         if version >= kind.flexible:
-            tags, at = read_uvarint(frame, at)
-            for _ in range(tags):
-                _, at = read_uvarint(frame, at)
-                size, at = read_uvarint(frame, at)
-                at += size
+            at = skip_tags(frame, at)
     except (struct.error, IndexError, UnicodeDecodeError) as error:
         raise malformed(f"truncated header ({error})") from error
     return RequestHeader(key, version, correlation, client, at)

@@ -13,7 +13,7 @@ from itertools import groupby
 from typing import Any, NamedTuple
 
 from headworks.streams.protocol.api import Api, Chunks
-from headworks.streams.protocol.fields import malformed, read_uvarint, write_uvarint
+from headworks.streams.protocol.fields import malformed, read_uvarint, skip_tags, write_uvarint
 
 FIRST_USABLE = 3
 _SHORT = struct.Struct(">h")
@@ -96,20 +96,9 @@ def _read_flexible(frame: memoryview, at: int) -> ProduceRequest:
             size, at = read_uvarint(frame, at + 4)
             records, at = _read_slice(frame, at, size - 1)
             batches.append(((topic, number), records))
-            at = _skip_tags(frame, at)
-        at = _skip_tags(frame, at)
+            at = skip_tags(frame, at)
+        at = skip_tags(frame, at)
     return ProduceRequest(transaction, acks, batches)
-
-
-def _skip_tags(frame: memoryview, at: int) -> int:
-    if frame[at] == 0:
-        return at + 1
-    count, at = read_uvarint(frame, at)
-    for _ in range(count):
-        _, at = read_uvarint(frame, at)
-        size, at = read_uvarint(frame, at)
-        at += size
-    return at
 
 
 def _read_plain(frame: memoryview, at: int, version: int) -> ProduceRequest:

@@ -27,6 +27,7 @@ from headworks.core.alarms.refused_notices import Refusals
 from headworks.errors import Error
 from headworks.foundation import files
 from headworks.foundation.durations import backoff_s
+from headworks.foundation.json_files import read_json
 from headworks.home import Layout
 from headworks.model.alarms.alerts import Alert, Problem
 from headworks.model.alarms.notifications import Notice, Outbox, PeerOutbox, destination_id
@@ -446,7 +447,4 @@ def _record_failure(destination: _Destination, batch: list[Notice], error: Undel
 
 def _load(home: Path) -> dict[str, Outbox]:
     """Without the file, the open alerts are announced again."""
-    try:
-        return msgspec.json.decode((home / Layout.NOTIFICATIONS).read_bytes(), type=dict[str, Outbox])
-    except OSError, msgspec.DecodeError:
-        return {}
+    return read_json(home / Layout.NOTIFICATIONS, dict[str, Outbox], ignores=OSError) or {}

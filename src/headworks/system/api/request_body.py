@@ -5,9 +5,10 @@ from typing import Any
 from urllib.parse import unquote
 
 import msgspec
-from starlette.requests import ClientDisconnect, HTTPConnection
+from starlette.requests import HTTPConnection
 
 from headworks.errors import Refused
+from headworks.foundation.http_server import read_body
 from headworks.native.accounts import account_of
 from headworks.nodes.calls import ON_BEHALF_HEADER
 from headworks.system.api.access.caller import grant_of
@@ -24,27 +25,23 @@ _users: dict[str, str] = {}  # user names by UID
 
 async def content(http: Http, bytes_max: int = BODY_BYTES_MAX) -> bytes:
     """Read the request body, with limits on size and time."""
-    data = bytearray()
-    try:
-        async with asyncio.timeout(BODY_S_MAX):
-            async for chunk in http.stream():
-                data += chunk
-                if len(data) > bytes_max:
-                    raise Refused(f"cannot accept a request body larger than {bytes_max} bytes", code="too_large")
-    except TimeoutError, ClientDisconnect:
-        raise Refused("cannot read the request body: it is incomplete", code="bad_body") from None
-    return bytes(data)
+    return await read_body(http, bytes_max, BODY_S_MAX)
 
 
 async def buffered(http: Http) -> tuple[Http, bytes]:
     """Read the body, and return it with a request from which it can be read again."""
     body = await content(http)
-    messages = [{"type": "http.request", "body": body}]
+    return with_body(http, body), body
+
+
+def with_body(http: Http, body: bytes | None, **scope: Any) -> Http:
+    """A copy of a request with changes to its `scope`, and a `body` in place of the one that has been consumed."""
+    messages = [] if body is None else [{"type": "http.request", "body": body}]
 
     async def receive() -> Any:
         return messages.pop() if messages else await http.receive()
 
-    return Http(http.scope, receive), body
+    return Http({**http.scope, **scope} if scope else http.scope, receive)
 
 
 async def body_of[T](http: Http, shape: type[T], bytes_max: int = BODY_BYTES_MAX) -> T:

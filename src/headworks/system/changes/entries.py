@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from headworks.config.differences.masking import masked
 from headworks.foundation.redact import MARK, Redactor
+from headworks.foundation.sizes import first_few
 from headworks.model.changes import SUCCESSES, ChangeRecord, GitRevision, SettingChange
 from headworks.model.events import HistoryEvent
 from headworks.model.search import fold
@@ -59,8 +60,7 @@ def event_of(record: ChangeRecord, redactor: Redactor) -> HistoryEvent:
 
 def summary(record: ChangeRecord) -> str:
     """The action and its first subjects."""
-    more = len(record.subjects) - NAMES_SHOWN_MAX
-    subjects = ", ".join(map(short, record.subjects[:NAMES_SHOWN_MAX])) + (f" and {more} more" if more > 0 else "")
+    subjects = first_few([short(name) for name in record.subjects], NAMES_SHOWN_MAX)
     return f"{record.action} {subjects}".strip()
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from headworks.core import cleanup
-from headworks.foundation.sizes import size
+from headworks.foundation.sizes import first_few, size
 from headworks.home import Layout
 from headworks.host.disk_usage import used_bytes
 from headworks.model.events import HistoryEvent
@@ -142,9 +142,7 @@ class DiskCleaner:
             self._output.shorten(bytes_max, unread_max)
 
     def _report(self, names: list[str], used: int) -> None:
-        summary = ", ".join(names[:NAMED_MAX]) + (
-            f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else ""
-        )
+        summary = first_few(names, NAMED_MAX)
         text = f"removed {summary} because disk usage reached {size(used)} of {size(self.limit)}"
         self._controller.report(HistoryEvent("DiskCleaned", "platform", time.time(), text, {"removed": names[:1000]}))
 

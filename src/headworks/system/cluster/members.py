@@ -17,6 +17,7 @@ import msgspec
 
 from headworks.errors import Conflict, Corrupt, Error, NotFound, Unavailable
 from headworks.foundation import files
+from headworks.foundation.json_files import read_json
 from headworks.home import Layout
 from headworks.host.process_log import log
 from headworks.model.cluster.name_claims import WaitingCopy, copy_id
@@ -86,11 +87,8 @@ def joining_key(name: str) -> str:
 
 
 def last_seen(home: Path) -> dict[str, Seen]:
-    """Load the saved member list."""
-    try:
-        return msgspec.json.decode((home / Layout.NODE_MEMBERS).read_bytes(), type=dict[str, Seen])
-    except OSError, msgspec.DecodeError:
-        return {}  # it will be read from the store again
+    """Load the saved member list. If it is lost, it will be read from the store again."""
+    return read_json(home / Layout.NODE_MEMBERS, dict[str, Seen], ignores=OSError) or {}
 
 
 class Members:

@@ -14,6 +14,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from headworks.errors import Error
+from headworks.foundation.sizes import first_few
 from headworks.host.process_log import log
 from headworks.model.health.conditions import Condition, Kind
 from headworks.model.keys import PLATFORM_KEY
@@ -210,6 +211,4 @@ class ReaderWatch:
 
 
 def _names(names: Iterable[str]) -> str:
-    unique = list(dict.fromkeys(names))
-    more = len(unique) - NAMES_MAX
-    return ", ".join(unique[:NAMES_MAX]) + (f" and {more} more" if more > 0 else "")
+    return first_few(list(dict.fromkeys(names)), NAMES_MAX)

@@ -16,6 +16,7 @@ import msgspec
 
 from headworks.errors import NotFound, Unavailable
 from headworks.foundation import files
+from headworks.foundation.json_files import read_json
 from headworks.home import Layout
 from headworks.host import installed_code
 from headworks.host.processes import is_running, running_pid
@@ -53,10 +54,7 @@ def directory_of(home: str, id: str) -> Path:
 
 def about(directory: Path) -> About | None:
     """Read a session's metadata; None if it is missing or corrupt."""
-    try:
-        return msgspec.json.decode((directory / "about.json").read_bytes(), type=About)
-    except OSError, msgspec.DecodeError:
-        return None
+    return read_json(directory / "about.json", About, ignores=OSError)
 
 
 async def start(boot_connection: BootConnection, home: str, about: About, token: str) -> None:

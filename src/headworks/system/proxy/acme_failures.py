@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 
 from headworks.foundation import files
+from headworks.foundation.json_files import read_json
 from headworks.model.supervision.proxy import Acme
 from headworks.system.proxy.acme_order import UNREACHABLE, VALIDATION
 
@@ -72,9 +73,7 @@ class FailureFile:
         """A missing or corrupt file has no failures."""
         if self._unsaved is not None:
             return dict(self._unsaved)
-        with suppress(OSError, msgspec.DecodeError):
-            return msgspec.json.decode(self._path.read_bytes(), type=dict[str, FailedOrder])
-        return {}
+        return read_json(self._path, dict[str, FailedOrder], ignores=OSError) or {}
 
     def save(self, failures: dict[str, FailedOrder]) -> None:
         """Keep them in memory if they cannot be written."""

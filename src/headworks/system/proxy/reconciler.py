@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from headworks.core.draft import instances_of
 from headworks.errors import NotFound
+from headworks.foundation.listening import bind_error
 from headworks.foundation.procfs import tcp_sockets
 from headworks.home import Layout
 from headworks.host.output.output import Output
@@ -32,7 +33,7 @@ from headworks.system.loop.controller import Controller
 from headworks.system.loop.tasks import repeat
 from headworks.system.proxy.configuration import EDGE, HOLD, ROUTER, router_servers
 from headworks.system.proxy.holds import RequestHolds
-from headworks.system.proxy.sites import Claim, EdgeSites, Selection, bind_error
+from headworks.system.proxy.sites import Claim, EdgeSites, Selection
 from headworks.system.proxy.tier import ProxyTier, create_directories
 from headworks.system.proxy.traffic import TrafficLog
 

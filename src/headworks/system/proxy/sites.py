@@ -5,11 +5,11 @@ to the service that causes it. Everything here blocks: call it in a thread.
 """
 
 import errno
-import socket
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from headworks.foundation.listening import bind_error
 from headworks.host.port_owners import LISTENING
 from headworks.host.process_sockets import open_sockets
 from headworks.model.supervision.proxy import ServiceProxy
@@ -32,17 +32,6 @@ class Selection(NamedTuple):
     accepted: list[Claim]
     errors: dict[Claim, str]
     warnings: dict[str, str]
-
-
-def bind_error(host: str, port: int) -> OSError | None:
-    """The error that a server would get on this address."""
-    try:
-        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            probe.bind((host, port))
-    except OSError as error:
-        return error
-    return None
 
 
 class EdgeSites:

@@ -14,6 +14,7 @@ import msgspec
 
 from headworks.foundation import files
 from headworks.foundation.addresses import strip_credentials
+from headworks.foundation.json_files import read_json
 from headworks.home import Layout
 from headworks.host.process_log import log
 from headworks.model.specs import UnitSpec
@@ -35,10 +36,7 @@ class StageHistory(msgspec.Struct, frozen=True):
 
 def load(home: Path) -> StageHistory:
     """The stored history. If it is lost, stages ask where to continue."""
-    try:
-        return msgspec.json.decode((home / Layout.STAGE_HISTORY).read_bytes(), type=StageHistory)
-    except FileNotFoundError, msgspec.DecodeError:
-        return StageHistory()
+    return read_json(home / Layout.STAGE_HISTORY, StageHistory) or StageHistory()
 
 
 def create(home: Path, units: Iterable[UnitSpec]) -> None:

@@ -12,6 +12,7 @@ import msgspec
 
 from headworks.errors import Unavailable
 from headworks.foundation import files
+from headworks.foundation.json_files import read_json
 from headworks.home import Layout
 from headworks.host.clock import Clock
 from headworks.streams.declared_readers import REDRIVE_GROUP, DeclaredReaders
@@ -81,10 +82,7 @@ class ReaderLosses:
         await self._incidents.add(subject, incident)
 
     def _load(self) -> dict[str, int]:
-        try:
-            return msgspec.json.decode(self._path.read_bytes(), type=dict[str, int])
-        except FileNotFoundError, msgspec.DecodeError:
-            return {}
+        return read_json(self._path, dict[str, int]) or {}
 
     def _store(self) -> None:
         try:

@@ -22,6 +22,7 @@ import msgspec
 
 from headworks.errors import Refused, Unavailable
 from headworks.foundation import files
+from headworks.foundation.json_files import read_json
 from headworks.host.output.files import directory_of
 from headworks.host.output.kept_runs import kept_runs
 from headworks.model.report_limits import REPORT_BYTES_MAX
@@ -119,10 +120,7 @@ def merged(old: Reports, new: Sequence[Report], kept_runs: Collection[int] = ())
 
 def read(path: Path) -> Reports:
     """Read the file, treating a missing or corrupt one as empty."""
-    try:
-        return msgspec.json.decode(path.read_bytes(), type=Reports)
-    except FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError:
-        return Reports()
+    return read_json(path, Reports) or Reports()
 
 
 Waiting = tuple[str, Report, Future[None] | None]  # instance, report, and the future of a waiting caller

@@ -1,13 +1,11 @@
 """Slots in a Parquet directory. Each has its own file name prefix, and its claim in the file `.PREFIX.claim`."""
 
 import os
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from headworks.connector_api.claims import Slot
-from headworks.connectors.parquet.runtime.target import ParquetTarget
-from headworks.errors import Unavailable
+from headworks.connectors.parquet.runtime.target import ParquetTarget, write_errors
 from headworks.foundation import files
 from headworks.history.files.file_names import tags_after
 from headworks.history.files.original_files import file_prefix
@@ -24,16 +22,16 @@ class ParquetSlots:
         self._directory, self._default_key = Path(route.target.place), route.target_group
 
     def open(self, partitions: int) -> None:
-        with self._translated_errors():
+        with write_errors(self._directory):
             self._directory.mkdir(parents=True, exist_ok=True)
 
     def open_existing(self) -> bool:
-        with self._translated_errors():
+        with write_errors(self._directory):
             return self._directory.is_dir()
 
     def list_keys(self) -> list[str]:
         prefix = file_prefix(self._default_key)
-        with self._translated_errors():
+        with write_errors(self._directory):
             names = [name.removeprefix(".") for name in os.listdir(self._directory)]
         return [self.key_with(tag) for tag in sorted(tags_after(prefix, names))]
 
@@ -43,7 +41,7 @@ class ParquetSlots:
         return stage + tag + self._default_key.removeprefix(stage)
 
     def read(self, key: str) -> Slot:
-        with self._translated_errors():
+        with write_errors(self._directory):
             return Slot(key, self._claim_text(key), ParquetTarget(str(self._directory), file_prefix(key)).load())
 
     def _claim_path(self, key: str) -> Path:
@@ -56,7 +54,7 @@ class ParquetSlots:
 
     def swap_claim(self, key: str, expected: str, text: str) -> bool:
         """See `SlotStore`. It takes the lock of the slot's writer."""
-        with self._translated_errors(), ExitStack() as stack:
+        with write_errors(self._directory), ExitStack() as stack:
             lock = open_descriptor(self._directory / f".{file_prefix(key)}.lock", os.O_RDWR | os.O_CREAT, 0o644)
             stack.callback(os.close, lock)
             if self._claim_text(key) != expected:
@@ -68,15 +66,3 @@ class ParquetSlots:
 
     def close(self) -> None:
         """A no-op: no files stay open."""
-
-    @contextmanager
-    def _translated_errors(self) -> Iterator[None]:
-        try:
-            yield
-        except OSError as error:
-            reason = (
-                "it is locked by another process of this stage"
-                if isinstance(error, BlockingIOError)
-                else error.strerror
-            )
-            raise Unavailable(f"cannot write to {self._directory}: {(reason or str(error)).lower()}") from error

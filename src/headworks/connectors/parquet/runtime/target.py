@@ -94,7 +94,7 @@ class ParquetTarget:
 
     def open(self, _: str, partitions: Sequence[int]) -> dict[int, Position]:
         self.close()
-        with self._translated_errors():
+        with write_errors(self._directory):
             self._directory.mkdir(parents=True, exist_ok=True)
             self._lock = open_descriptor(self._directory / f".{self._name}.lock", os.O_RDWR | os.O_CREAT, 0o644)
             lock_file(self._lock, wait=False)
@@ -102,7 +102,7 @@ class ParquetTarget:
 
     def load(self) -> dict[int, Position]:
         """Read the stored positions of all partitions, without locking the directory."""
-        with self._translated_errors():
+        with write_errors(self._directory):
             numbers = [
                 int(match[1]) for name in os.listdir(self._directory) if (match := self._pattern.fullmatch(name))
             ]
@@ -185,7 +185,7 @@ class ParquetTarget:
             self._finish()
 
     def _is_paused(self) -> bool:
-        with self._translated_errors():
+        with write_errors(self._directory):
             return self._handshake is not None and self._handshake.is_paused
 
     def flush(self) -> None:
@@ -206,7 +206,7 @@ class ParquetTarget:
 
     def _store(self, footer: Footer, content: bytes = b"") -> None:
         """Write the hidden file. `content` is the footer as a file, if that is at hand."""
-        with self._translated_errors():
+        with write_errors(self._directory):
             files.replace(self._last, content or arrow_calls.encode_footer(footer), durable=True, mode=0o666)
         self._stored = dict(self._positions)
 
@@ -214,7 +214,7 @@ class ParquetTarget:
         """Write the buffered records to the next file."""
         with ExitStack() as stack:
             if self._handshake:
-                with self._translated_errors():
+                with write_errors(self._directory):
                     stack.enter_context(self._handshake.writing())
                     self._adopt_columns()
             self._commit()
@@ -237,7 +237,7 @@ class ParquetTarget:
 
     def _write_files(self, footer: Footer) -> Encoded:
         path, new = self._path(self._number + 1), self._directory / f".{self._name}.new"
-        with self._translated_errors():
+        with write_errors(self._directory):
             encoded = arrow_calls.encode_files([self._buffer], footer)
             with files.creating(path, mode=0o666, new=new) as file:
                 file.write(encoded.contents[0])
@@ -266,23 +266,22 @@ class ParquetTarget:
             self._lock, self._buffer = -1, RecordBuffer()
             self._positions = dict(self.written)  # or `flush` would store the position after the dropped records
 
-    @contextmanager
-    def _translated_errors(self) -> Iterator[None]:
-        """Raise file system errors as Unavailable."""
-        try:
-            yield
-        except BlockingIOError as error:
-            raise Unavailable(
-                f"cannot write to {self._directory}: it is locked by another process of this stage"
-            ) from error
-        except OSError as error:
-            raise Unavailable(f"cannot write to {self._directory}: {(error.strerror or str(error)).lower()}") from error
-
 
 def file_settings(route: Route) -> tuple[str, float]:
     """The file name prefix, and the seconds between files."""
     every = route.target.options.get("every")
     return file_prefix(route.target_group), duration(every) if every else EVERY_S
+
+
+@contextmanager
+def write_errors(directory: Path) -> Iterator[None]:
+    """Raise file system errors as Unavailable."""
+    try:
+        yield
+    except BlockingIOError as error:
+        raise Unavailable(f"cannot write to {directory}: it is locked by another process of this stage") from error
+    except OSError as error:
+        raise Unavailable(f"cannot write to {directory}: {(error.strerror or str(error)).lower()}") from error
 
 
 def create_target(route: Route) -> ParquetTarget:

@@ -69,7 +69,7 @@ class Inventory:
 
     def __init__(self, directory: Path) -> None:
         self.folder = directory
-        self.point = _point(directory)
+        self.point = read_point(directory)
         self.state = _state(directory)
         self.log_start = _start(directory)  # read last, so that it covers any concurrent deletion
 
@@ -142,13 +142,6 @@ def lost_segments(directory: Path) -> dict[int, LostSegment]:
     return {base: lost for base, lost in Inventory(directory).lost().items() if base in first} if first else {}
 
 
-def _point(directory: Path) -> RecoveryPoint | None:
-    try:
-        return decode_point((directory / POINT_NAME).read_bytes())
-    except FileNotFoundError:
-        return None
-
-
 def _start(directory: Path) -> int:
     try:
         return int(read_file(directory / START_NAME))
@@ -165,4 +158,12 @@ def _state(directory: Path) -> dict[str, Any] | None:
     except OSError as error:
         if is_exhausted(error):  # it exists, and callers must not treat it as missing
             raise
+        return None
+
+
+def read_point(directory: Path) -> RecoveryPoint | None:
+    """The recovery point of a partition or journal. None if it is missing or torn."""
+    try:
+        return decode_point((directory / POINT_NAME).read_bytes())
+    except FileNotFoundError:
         return None

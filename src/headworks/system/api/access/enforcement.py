@@ -18,7 +18,7 @@ from headworks.system.api.access.caller import Caller, grant_of
 from headworks.system.api.context import ApiContext
 from headworks.system.api.deployment.config import BODY_BYTES_MAX
 from headworks.system.api.endpoints import Endpoint, Http
-from headworks.system.api.request_body import content, read_as
+from headworks.system.api.request_body import content, read_as, with_body
 
 UNIT_PATH = "/v1/units/{name:path}"
 JSON = "application/json"
@@ -81,12 +81,8 @@ async def _confined(declared: Endpoint, http: Http, call: ApiCall, handle: Handl
 
 def _request(http: Http, call: ApiCall) -> Http:
     """Build the request that the handler sees."""
-    messages = [] if call.body is None else [{"type": "http.request", "body": msgspec.json.encode(call.body)}]
-
-    async def receive() -> Any:
-        return messages.pop() if messages else await http.receive()
-
-    return Http({**http.scope, "path_params": call.path, "query_string": urlencode(call.query).encode()}, receive)
+    body = None if call.body is None else msgspec.json.encode(call.body)
+    return with_body(http, body, path_params=call.path, query_string=urlencode(call.query).encode())
 
 
 def _redacted(body: bytes, redactor: Redactor, caller: Caller, declared: Endpoint) -> bytes:

@@ -26,7 +26,7 @@ from headworks.names import EVERY, app_of, number_of, on_node, short, split_node
 from headworks.system.api.context import ApiContext
 from headworks.system.api.endpoints import Endpoint, Http
 from headworks.system.api.forwarding import other_nodes
-from headworks.system.api.request_body import caller_of, content
+from headworks.system.api.request_body import caller_of, content, with_body
 from headworks.system.api.supervision.requests import sanitize_text
 from headworks.system.cluster.peers import ALIVE, Question, decode_response
 from headworks.system.replicas.guards import STOPPING_VERBS, protect_quorums
@@ -54,12 +54,7 @@ async def answer(context: ApiContext, declared: Endpoint, http: Http) -> Any:
 
 def _rebuild_request(http: Http, data: bytes, query: str = "") -> Http:
     """Rebuild the request with a body that was already consumed."""
-    messages = [{"type": "http.request", "body": data, "more_body": False}]
-
-    async def receive() -> Any:
-        return messages.pop() if messages else await http.receive()
-
-    return Http({**http.scope, "query_string": query.encode()}, receive)
+    return with_body(http, data, query_string=query.encode())
 
 
 class _Change:

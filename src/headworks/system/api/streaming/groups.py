@@ -9,6 +9,7 @@ from collections.abc import Iterable
 import msgspec
 
 from headworks.errors import Conflict, Refused
+from headworks.foundation.sizes import first_few
 from headworks.model.events import HistoryEvent
 from headworks.model.search import Search
 from headworks.names import short
@@ -158,9 +159,7 @@ def _event(done: GroupMove, unit: str | None, by: str, at: float) -> HistoryEven
     moved = [
         f"{row.partition} from {'the start' if row.from_ is None else row.from_} to {row.to}" for row in done.partitions
     ]
-    summary = ", ".join(moved[:LISTED_MAX]) + (
-        f" and {len(moved) - LISTED_MAX} more" if len(moved) > LISTED_MAX else ""
-    )
+    summary = first_few(moved, LISTED_MAX)
     text = f"{by} reset the offsets of consumer group {done.group} in {done.topic}: partition {summary}"
     offsets = {str(row.partition): [row.from_, row.to] for row in done.partitions[:OFFSETS_MAX]}
     data = {"group": done.group, "topic": done.topic, "by": by, "offsets": offsets}

@@ -13,7 +13,7 @@ import asyncio
 import random
 import socket
 from collections.abc import AsyncIterator, Callable, Coroutine
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from typing import Annotated, Any
 
 import msgspec
@@ -21,6 +21,7 @@ import msgspec
 from headworks.errors import NODE_UNAVAILABLE, Error, Unavailable
 from headworks.foundation.addresses import join_host_port
 from headworks.foundation.durations import backoff_s
+from headworks.foundation.listening import bind_error
 from headworks.host.process_log import log
 from headworks.nodes import openssh
 from headworks.nodes.calls import TUNNEL_PATH, connect
@@ -129,7 +130,7 @@ class TunnelServer:
 
         async def confirm() -> None:
             async with asyncio.timeout(SETUP_S):
-                while not _is_listening(port):
+                while not bind_error(LOOPBACK, port):  # a connection would cross the slow link
                     await asyncio.sleep(LISTEN_POLL_S)
             self._problems[node] = ""
             await asyncio.to_thread(sshd.delete_keys)
@@ -257,15 +258,6 @@ async def _race(*work: Coroutine[Any, Any, object]) -> None:
 async def _wait_until_installed(program: str) -> None:
     while openssh.missing_package(program):
         await asyncio.sleep(5 * POLL_S)
-
-
-def _is_listening(port: int) -> bool:
-    """Tested by binding, because a connection would cross the slow link."""
-    with socket.socket() as probe, suppress(OSError):
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        probe.bind((LOOPBACK, port))
-        return False
-    return True
 
 
 def _reason(error: Exception) -> str:

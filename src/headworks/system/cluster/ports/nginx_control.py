@@ -18,6 +18,7 @@ from math import inf
 from pathlib import Path
 
 from headworks.foundation import files
+from headworks.foundation.listening import bind_error
 from headworks.host.port_owners import LISTENING
 from headworks.host.process_sockets import open_sockets
 from headworks.host.processes import arguments, process_tree
@@ -79,14 +80,7 @@ class NginxControl:
 
     def taken_ports(self, ports: Iterable[int]) -> frozenset[int]:
         """The loopback ports among `ports` that nginx neither holds nor can bind."""
-        taken = set()
-        for port in ports:
-            with socket.socket() as probe:
-                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                try:
-                    probe.bind(("127.0.0.1", port))
-                except OSError:
-                    taken.add(port)
+        taken = {port for port in ports if bind_error("127.0.0.1", port)}
         if taken and (pid := self.pid()):
             taken -= {listener.tcp.port for listener in open_sockets([pid], LISTENING)}
         return frozenset(taken)
