@@ -110,14 +110,6 @@ class Loaded:
     provisioning: Provisioning = field(default_factory=Provisioning, repr=False)
     list_files: tuple[str, ...] = ()  # of `hosts` and `tags`
 
-    @cached_property
-    def origins(self) -> dict[str, str]:
-        """The location of each explicit value, as in `services.web.restart.policy` → `platform.yaml:12`.
-
-        The keys of other apps start with `apps.<app>.`.
-        """
-        return {path: str(node.location) for path, node in self.leaves()}
-
     def leaves(self) -> Iterator[tuple[str, ScalarNode | SequenceNode]]:
         """Every value that a file sets, with its path."""
         for app, tree in self.trees.items():

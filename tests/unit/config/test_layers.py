@@ -35,8 +35,9 @@ def test_every_effective_value_records_its_origin(tmp_path: Path) -> None:
     text = "classes:\n  c:\n    nice: 1\nservices:\n  web:\n    class: c\n    command: [sh]\n"
     loaded = loaded_from(tmp_path, HEAD + text)
     file = tmp_path / "platform.yaml"
-    assert loaded.origins["services.web.nice"] == f"{file}:4"
-    assert loaded.origins["services.web.command"] == f"{file}:8"
+    origins = {path: str(node.location) for path, node in loaded.leaves()}
+    assert origins["services.web.nice"] == f"{file}:4"
+    assert origins["services.web.command"] == f"{file}:8"
     shown = {setting.path: (setting.value, setting.origin) for setting in settings(loaded)}
     assert shown["services.web.nice"] == ("1", f"{file}:4")
     assert shown["services.web.stop.grace"] == ("10s", "default")
@@ -79,7 +80,7 @@ def test_two_apps_can_use_the_same_unit_name(tmp_path: Path) -> None:
     loaded = loaded_from(tmp_path, HEAD + "include: app.yaml\nvars: {x: ours}\n" + services)
     assert loaded.spec.units["main/web"].command == ("sh", "ours", "main/web")
     assert loaded.spec.units["other/web"].command == ("sh", "theirs", "other/web")
-    assert "apps.other.services.web.command" in loaded.origins
+    assert "apps.other.services.web.command" in dict(loaded.leaves())
 
 
 def test_triggers_default_by_kind_and_take_lists(tmp_path: Path) -> None:

@@ -83,11 +83,6 @@ class HealthMonitor:
         return self._spec.health if self._spec is not None else HealthSettings()
 
     @property
-    def latest(self) -> HealthReport | None:
-        """The latest report, at most a minute old; None at startup and while health monitoring is disabled."""
-        return self._report
-
-    @property
     def _spec(self) -> PlatformSpec | None:
         return self._watched.controller.state.spec
 
