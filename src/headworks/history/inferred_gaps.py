@@ -61,25 +61,28 @@ class ArchiveGaps:
         self._topic_id = topic_id(next(iter(head.positions.values())).note)
         for tag in {*writers, writer}:
             own = [file for file in files if file.name.writer == tag]
-            lineage = self._inspect_lineage(tag, own)
+            lineage = self._inspect_lineage(tag, own, expired_before_ms)
             originals = [file for file in own if file.name.is_original]
             self._writers.append((lineage, originals))
             self._inspect_numbers(lineage, originals, head if tag == writer else None)
         if "" in {*writers, writer} and RECOMPUTED not in writers:
-            self._inspect_lineage(RECOMPUTED, [])
+            self._inspect_lineage(RECOMPUTED, [], expired_before_ms)
+        present = Counter(file.name.partition for file in files if file.name.writer == writer)
+        counts = date_counts(head.schema)
+        short_days = {day for day, count in counts.items() if present[f"date={day}/"] < count}
+        self._incomplete_days |= short_days
+        # Each date expires separately, so a commit of late records goes before its neighbours.
+        are_all_counted = bool(counts) and all(file.name.partition and file.name.writer == writer for file in files)
+        lacks_only_expired = are_all_counted and all(day_period(day).start < expired_before_ms for day in short_days)
         for gap in self._gaps:
-            may_have_expired = gap.was_oldest and expired_before_ms > TIME_MIN
+            may_have_expired = (gap.was_oldest or lacks_only_expired) and expired_before_ms > TIME_MIN
             if gap.starts and not may_have_expired:
                 self.missing.append(range(min(gap.times_ms), max(gap.times_ms) + 1))
         self._recomputed = [
             (max(start, expired_before_ms), end) for start, end in self._recomputed if end > expired_before_ms
         ]
-        present = Counter(file.name.partition for file in files if file.name.writer == writer)
-        self._incomplete_days |= {
-            day for day, count in date_counts(head.schema).items() if present[f"date={day}/"] < count
-        }
 
-    def _inspect_lineage(self, writer: str, files: Sequence[StoredFile]) -> Lineage:
+    def _inspect_lineage(self, writer: str, files: Sequence[StoredFile], expired_before_ms: int) -> Lineage:
         storage = self._storage
         if not isinstance(storage, DirectoryStorage):
             return Lineage()
@@ -96,6 +99,8 @@ class ArchiveGaps:
                 )
                 continue
             self._incomplete_days.add(name.day)
+            if newest_ms < expired_before_ms:
+                continue
             if any(other_ms <= newest_ms for other_ms in lineage.merged.values()):
                 self.missing.append(day_period(name.day))
             else:

@@ -21,6 +21,7 @@ from headworks.connectors.parquet.runtime.bucket import Bucket
 from headworks.errors import Conflict, Refused, Unavailable
 from headworks.history.coverage import Gap
 from headworks.history.files import file_index
+from headworks.history.files.expiry_mark import expired_before_ms
 from headworks.history.files.file_names import DAY_MS
 from headworks.history.files.last_states import read_last_states
 from headworks.history.files.recorded_gaps import RecordedGaps
@@ -210,6 +211,27 @@ def test_a_deleted_part_of_a_commit_is_noticed(endpoint: str) -> None:
     gaps = ArchiveGaps(storage, file_index.FileIndex(storage))
     gaps.inspect(storage.list_files(), {""}, "", target.head(), file_index.TIME_MIN)
     assert [gaps.lacks_days(range(day * DAY_MS, (day + 1) * DAY_MS)) for day in (1, 2)] == [False, True]
+
+
+def test_an_expired_commit_of_late_records_is_not_missing(endpoint: str) -> None:
+    address = f"parquet:s3://{seaweedfs.LOGIN}@lake/late?endpoint={endpoint}&partition=date"
+    with closing(target_at(address, "main.copy.to.lake")) as target:
+        target.open("raw", [0])
+        for number, age_days in enumerate((3, 9, 2, 1), 1):
+            record = Record(None, b"{}", (), int(time.time() * 1000) - age_days * DAY_MS)
+            target.write([record], {0: Position(number)})
+            target.flush()
+    target_at(f"{address}&retention=5d", "main.copy.to.lake").maintenance.run_once()
+    storage = s3_storage.BucketStorage(target._bucket, "copy")
+
+    def missing() -> list[range]:
+        gaps = ArchiveGaps(storage, file_index.FileIndex(storage))
+        gaps.inspect(storage.list_files(), {""}, "", target.head(), expired_before_ms(storage))
+        return gaps.missing
+
+    assert [file.name.number for file in storage.list_files()] == [1, 3, 4] and not missing()
+    storage.delete(storage.list_files()[1])
+    assert missing()
 
 
 def test_retention_reads_each_footer_once_and_keeps_the_position(endpoint: str, proxy: Any, monkeypatch: Any) -> None:

@@ -3,6 +3,7 @@
 import json
 import random
 import shutil
+import time
 from operator import attrgetter
 from pathlib import Path
 
@@ -13,7 +14,9 @@ from headworks.history import record_sort, topic_coverage
 from headworks.history.changes.edits import Delete, RowSelection
 from headworks.history.changes.recomputed import RecomputedFiles
 from headworks.history.coverage import Coverage, Gap, joined
+from headworks.history.files import day_files
 from headworks.history.files.file_names import DAY_MS
+from headworks.history.files.row_groups import ANY_TIME
 from headworks.model.stage.positions import Position
 from headworks.model.stage.specs import StageSpec
 from headworks.stage.interface import move_position
@@ -300,6 +303,50 @@ def test_an_undo_does_not_repeat_the_rows_that_a_recompute_has_restored(history)
     delete(third)
     history.undo(4)
     history.check(first, second, third)
+
+
+def expire_until_noon(history):
+    """Day 2 has a file from the morning, which expires. The topic has no records left."""
+    history.cluster.delete_records([(history.topic, 0)])
+    history.maintain(f"retention={round(time.time() - row('a', 2.5)['time'] / 1000)}s")
+
+
+def merge_days(history):
+    for day in (2.1, 3.1, 4.1):
+        history.archive(row("a", day, n=1))
+    history.maintain()
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_a_day_whose_first_file_has_expired_has_a_gap_only_if_another_is_lost(history, monkeypatch, is_lost):
+    for name in ("REWRITE_ROWS", "REWRITE_RATIO"):  # as on a busy day, new rows get their own file
+        monkeypatch.setattr(day_files, name, 0)
+    merge_days(history)
+    for day in (2.6, 2.9):
+        history.load(row("a", day, n=1))
+    expire_until_noon(history)
+    _, evening, *_ = sorted(history.path.glob("s+*.parquet"))
+    if is_lost:
+        evening.unlink()
+    lost = Gap(row("a", 2.1)["time"] + 1, row("a", 3)["time"], "missing_files")
+    assert history.snapshot().gaps(ANY_TIME) == ([lost] if is_lost else [])
+
+
+def test_a_load_of_older_rows_does_not_turn_an_expired_day_into_a_gap(history):
+    merge_days(history)
+    expire_until_noon(history)
+    history.load(row("a", 1, n=1))
+    assert history.snapshot().gaps(ANY_TIME) == []
+
+
+def test_the_loss_of_a_file_that_a_longer_retention_has_restored_is_a_gap(history):
+    history.archive(row("a", 1.1, n=1))
+    merge_days(history)
+    expire_until_noon(history)
+    history.maintain("retention=60d")
+    _, restored, *_ = sorted(history.path.glob("s+*.parquet"))
+    restored.unlink()
+    assert history.snapshot().gaps(ANY_TIME) == [Gap(row("a", 2)["time"], row("a", 3)["time"], "missing_files")]
 
 
 def test_the_nearest_gaps_are_joined():

@@ -9,6 +9,7 @@ import json
 import os
 import random
 import shutil
+import time
 from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -59,6 +60,8 @@ class Run:
         self.plant, self.chance = plant, random.Random(seed)
         self.model, self.saved, self.was_restored = Archived(), None, False
         self.log, self.log_start, self.minute = [], 0, 2 * DAY
+        cutoff = DAY + (seed * STEP + STEP // 2) % DAY  # between two rows, whatever the time of day
+        self.retention_s = round(time.time() - at(FIRST + cutoff) / 1000)
         self.arrive()
         plant.stage(TABLE, "select n + 0.25 as n from records")
         self.archive()
@@ -106,7 +109,7 @@ class Run:
             self.plant.maintain("archive", "archive")
 
     def expire_archive(self):
-        self.plant.maintain("archive", "archive", "merge=daily&retention=11d")
+        self.plant.maintain("archive", "archive", f"merge=daily&retention={self.retention_s}s")
         self.model.expired_ms = at(FIRST + 3 * DAY)
 
     def back_up_or_restore(self):

@@ -41,6 +41,7 @@ lazy from headworks.history.files.due_files import expired_files, next_merge
 lazy from headworks.history.files.expiry_mark import mark_expired
 lazy from headworks.history.files.file_index import TIME_MIN, FileIndex, Summary
 lazy from headworks.history.files.last_states import update_last_states  # Arrow's functions take much memory
+lazy from headworks.history.files.lineage import lineage_path, read_lineage
 lazy from headworks.history.series.summaries import SummaryFiles
 lazy from headworks.stage.route import Route
 
@@ -221,14 +222,31 @@ class Maintenance:
         keeps = recoverable is not None and recoverable.begin(self._keep_s, trusted_now())
         self._keep_last_states(expired, before_ms)
         with suppress(OSError, Unavailable):
-            mark_expired(self._storage, before_ms)
+            self._mark(expired, before_ms)
         for file in expired:
             self._pause(0)
             if recoverable and keeps and not file.name.partition:
                 recoverable.keep(file)
             else:
                 self._storage.delete(file)
-        mark_expired(self._storage, before_ms)
+        self._mark(expired, before_ms)
+
+    def _mark(self, expired: dict[StoredFile, Summary], before_ms: int) -> None:
+        """Advance the expiry mark, and date the merged files before it, so that readers do not report them as lost.
+
+        Until now, the lineage dates such a file by the end of its day, which other files may share.
+        """
+        storage = self._storage
+        mark_expired(storage, before_ms)
+        if not isinstance(storage, DirectoryStorage):
+            return
+        for writer in {file.name.writer for file in expired if file.name.day}:
+            path = lineage_path(storage.directory, storage.prefix + writer)
+            lineage = read_lineage(path)
+            for file, summary in expired.items():
+                if (name := file.name.text) in lineage.merged:
+                    lineage.merged[name] = min(lineage.merged[name], summary.newest_ms)
+            lineage.save(path, TIME_MIN)
 
     def _keep_last_states(self, expired: Iterable[StoredFile], before_ms: int) -> None:
         """If the disk is full, the files must go anyway. Reports then find that the states are outdated."""
