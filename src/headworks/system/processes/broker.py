@@ -247,7 +247,7 @@ class Broker:
         self.check_port()
         self.declare_readers()
         self._access.write(self._platform.broker)
-        users = [*self.unit_users(), *([OTHER_NODE] if self.topic_place.here else [])]
+        users = [*self.unit_users(), OTHER_NODE]  # also outside a cluster: a new node may connect before the next poll
         guests = msgspec.json.encode({"topics": self._platform.shared_topics, "users": users})
         if guests != self._guests:
             disk_reserve.replace(Path(self._home, Layout.BROKER_GUESTS), guests, durable=False)

@@ -22,6 +22,9 @@ from headworks.nodes import topic_location
 from headworks.nodes.identity import host_and_port
 from headworks.nodes.topic_location import TopicLocation
 from headworks.store import Store
+from headworks.streams.access import OTHER_NODE
+from headworks.streams.broker.authorizer import Authorizer
+from headworks.streams.protocol.fetch import Fetch
 from headworks.system.cluster.members import Alive, Member, Seen
 from headworks.system.cluster.mirror import decode, encode
 from headworks.system.cluster.topics.cluster_topics import ClusterTopics, Named
@@ -236,3 +239,19 @@ def test_why_queries_the_topic_node_only_for_units_that_use_it() -> None:
     assert roles(STAGE) == roles(stage("shared:a", "b")) == roles(stage("a", "b", NodeChoice())) == ["uses", "own"]
     assert roles(stage("a", "b")) == ["uses"]
     assert roles(SERVICE) == roles(stage("kafka://k/a", "parquet:b/")) == []
+
+
+def test_a_broker_that_started_before_the_cluster_admits_other_nodes(tmp_path: Path) -> None:
+    """The broker only polls its access files, and the first client of a new node may arrive sooner."""
+    controller: Any = SimpleNamespace(state=SimpleNamespace(spec=None), on_commit=[])
+    boot: Any = SimpleNamespace(on_seen=[], on_own=[])
+    Broker(str(tmp_path), controller, boot)._prepare()
+    authorizer = Authorizer(tmp_path)
+    authorizer.refresh()
+
+    def is_guest(uid: int | None) -> bool:
+        connection = SimpleNamespace(uid=uid, login=None, edge=None, secure=False)
+        request: Any = SimpleNamespace(api=Fetch, connection=connection)
+        return authorizer.user(request) is not None
+
+    assert (is_guest(OTHER_NODE), is_guest(None)) == (False, True)
