@@ -90,7 +90,7 @@ def reference_cells(spec, readings, periods, gaps):
     good = [reading for reading in readings if not math.isnan(reading[1])]
     spans, steps = held_spans(readings, spec.hold_ms, gaps), []
     if spec.kind == "increase":
-        steps = counter_steps(sorted(set(good)), spec.resets, spec.rollover, spec.max_rate, spec.hold_ms)
+        steps = counter_steps(good, spec.resets, spec.rollover, spec.max_rate, spec.hold_ms)
         if spec.hold_s:
             spans = [(start, end, 0) for (start, _), (end, _) in pairwise(good) if end - start <= spec.hold_ms]
     starts = [time for (_, before), (time, value) in pairwise(good) if value and not before]
@@ -238,8 +238,13 @@ def counter_steps(readings, resets, rollover, max_rate, hold_ms):
     return steps
 
 
+def without_replaced(readings):
+    lasts = {time: index for index, (time, value) in enumerate(readings) if not math.isnan(value)}
+    return [(time, value) for index, (time, value) in enumerate(readings) if math.isnan(value) or lasts[time] == index]
+
+
 def readings_by_key(rows, spec):
-    """`rows` are in the order of storage, which decides within an instant, except for a counter."""
+    """`rows` are in the order of storage, which decides within an instant. A counter has only the last good one."""
     by_key, field = defaultdict(list), spec.expression
     for row in rows:
         if (value := row.get(field)) is not None:
@@ -248,5 +253,6 @@ def readings_by_key(rows, spec):
             )
         elif row.get("quality") == "bad":
             by_key[row["key"]].append((row["time"], math.nan))
-    order = (lambda item: (item[0], math.isnan(item[1]), item[1])) if spec.kind == "increase" else itemgetter(0)
-    return {key: tuple(sorted(items, key=order)) for key, items in by_key.items()}
+    if spec.kind == "increase":
+        by_key = {key: without_replaced(items) for key, items in by_key.items()}
+    return {key: tuple(sorted(items, key=itemgetter(0))) for key, items in by_key.items()}

@@ -137,3 +137,22 @@ def test_a_cell_without_a_note_has_the_true_consumption(history, seed):
     assert len(plain) > 0.7 * len(cells)
     day = range(START + 6 * DAY, START + 7 * DAY)
     assert cells_of(history, report, day.start, day.stop) == [cell for cell in cells if cell["time"] in day]
+
+
+@pytest.mark.parametrize(
+    ("at_noon", "settings", "increase"),
+    [
+        ([5400.0, 5020.0], {}, 30),  # a correction
+        ([5019.0, 5020.0, 5019.0, 5020.0], {}, 30),  # a redelivery
+        ([5020.0, None], {}, 30),  # a record of other fields
+        ([5010.0, 2.0], RESETS, 22),
+    ],
+)
+def test_of_readings_with_equal_times_the_last_counts(tmp_path, at_noon, settings, increase):
+    last = next(value for value in reversed(at_noon) if value is not None)
+    readings = [(10, 5000.0), (11, 5010.0), *((12, value) for value in at_noon), (13, last + 10)]
+    rows = [{"key": "a", "time": START + hour * HOUR, "v": value} for hour, value in readings]
+    result = of_rows(rows, report_of(measure("increase", **settings)), range(START, START + DAY), tmp_path)
+    (cell,) = objects(result.cells)
+    assert cell["increase"] == increase
+    assert not any(guess in (cell["notes"] or "") for guess in ("glitch", "jump", "reset"))

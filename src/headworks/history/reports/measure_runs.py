@@ -64,23 +64,30 @@ def summary_of(rows: pa.Table, measures: Iterable[tuple[int, MeasureSpec]], divi
     common = {"key": keys, "time": times, "key_number": _numbered(_changes(keys))}
     common |= {name: rows[name].combine_chunks() for name in (UNCERTAIN, NEVER_COPY, RETAINED)}
     common |= {name: rows[name].combine_chunks() for name in (LABELS, EXPIRY) if name in rows.column_names}
-    instants = pc.or_(_changes(common["key_number"]), _changes(times))
     summary = Summary()
     for number, measure in measures:
-        values = rows[str(number)].combine_chunks()
+        values = last_of_instants(rows, number) if measure.kind == "increase" else rows[str(number)].combine_chunks()
         is_foreign = pc.is_inf(values).fill_null(False)
         values = pc.if_else(is_foreign, math.nan, values) if is_foreign.true_count else values
         readings = pa.table(common | {"value": values, "foreign": is_foreign})
         if split_column(number) in rows.column_names and pc.any(is_split := rows[split_column(number)]).as_py():
             is_other = pc.or_(pc.is_nan(values).fill_null(False), common[RETAINED])
             readings = readings.append_column("split", pc.and_not(is_split, is_other))
-        if instants.false_count and measure.kind == "increase":  # otherwise the last to arrive is the current one
-            order = [(name, "ascending") for name in ("instant", "value", UNCERTAIN)]
-            order += [(LABELS, "ascending")] if LABELS in common else []
-            readings = readings.append_column("instant", _numbered(instants)).sort_by(order)
         columns = _informative(readings)
         summary.append(list(_runs(columns, measure, partial(dividers, measure))) if len(columns["time"]) else [])
     return summary
+
+
+def last_of_instants(rows: pa.Table, number: int) -> pa.Array:
+    """The values of a measure, with null for each good one that a later one of the same key and time replaces."""
+    values = rows[str(number)].combine_chunks()
+    instants = pc.or_(_changes(rows["key"].combine_chunks()), _changes(rows["time"].combine_chunks()))
+    if not instants.false_count:
+        return values
+    is_reading = pc.and_not(pc.is_finite(values), rows[RETAINED].combine_chunks())
+    own = pc.if_else(is_reading, _numbered(instants), None)
+    following = pc.fill_null_backward(pa.concat_arrays([own[1:], pa.nulls(1, own.type)]))
+    return pc.if_else(pc.equal(own, following).fill_null(False), None, values)
 
 
 def _informative(readings: pa.Table) -> dict[str, pa.Array]:

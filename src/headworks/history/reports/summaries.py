@@ -16,7 +16,7 @@ from headworks.history.files.file_names import DAY_MS
 from headworks.history.files.series_keys import origin_of, record_key
 from headworks.history.reports.held_fields import HeldFields
 from headworks.history.reports.lifetimes import centre_offset_ms, run_gap_ms_max
-from headworks.history.reports.measure_runs import Run, Summary, summary_of
+from headworks.history.reports.measure_runs import Run, Summary, last_of_instants, summary_of
 from headworks.history.reports.readings import RETAINED, KeyFilter, Readings, StoredDays, split_column, table_source
 from headworks.history.series.points import day_span
 from headworks.history.series.runs import Dividers
@@ -141,16 +141,16 @@ class Summaries:
         return keys
 
     def readings_of(self, measure: int, run: Run) -> list[Reading]:
-        """The distinct readings in the run of a counter, in order."""
+        """The readings in the run of a counter, in order."""
         rows = self._values_of(run.first_ms // DAY_MS, run.key)
         if split_column(measure) in rows.column_names and pc.any(rows[split_column(measure)]).as_py():
             day, held = run.first_ms // DAY_MS, self._held[measure]
             rows = held.of_day(day, [run.key], held.before(day, [run.key]))
-        times, values = rows["time"], rows[str(measure)]
+        times, values = rows["time"], last_of_instants(rows, measure)
         bounds = [pc.greater_equal(times, run.first_ms), pc.less_equal(times, run.last_ms)]
         bounds += [pc.greater_equal(values, run.first), pc.less_equal(values, run.last)]
         rows = rows.filter(pc.and_not(reduce(pc.and_, bounds), rows[RETAINED]))
-        return sorted({*map(Reading, rows["time"].to_pylist(), rows[str(measure)].to_pylist())})
+        return list(map(Reading, rows["time"].to_pylist(), rows[str(measure)].to_pylist()))
 
     def _read_key(self, day: int, key: str) -> pa.Table:
         stored_key = record_key(key)
