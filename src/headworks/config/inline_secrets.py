@@ -14,7 +14,10 @@ from headworks.foundation.regexes import regex
 
 _REFERENCE = regex(r"\$\{[^}]*\}?")
 # The second form has delimiters that should have been percent-encoded. NUL stands for a reference.
-_URL_PASSWORD = regex(r"""://[^\s/:@]*:([^\s/?#"']+|(?![\d\0]+[/?#])(?:(?!://)[^\s@"'])+(?:@[^\s/?#@"']*)*)@""")
+_URL_PASSWORD = regex(r"""://(?P<user>[^\s/:@]*):(?P<secret>[^\s/?#"']+|(?:(?!://)[^\s@"'])+(?:@[^\s/?#@"']*)*)@""")
+_PORT = regex(r"([\d\0]+)[/?#]")
+_PLAIN_HOST = regex(r"localhost|\d+(?:\.\d+){3}")
+_OPTION_VALUE = regex(r"[?#][^@]*=")
 _CHAT_WEBHOOK = regex(r"(?:hooks\.slack\.com/\w+|/api/webhooks|/webhookb2)/([\w@/-]+)")
 _ORDINARY_OPTION = regex(r"_ur[il]=|credentials=aws\b")  # `token_url` is no token
 _YAML_PAIR = regex(r"""(?<![\w./-])["']?(\w[\w.-]{0,63})["']?:[ \t]+(?="([^"]*)|'([^']*)|([^\s{\[].*))""")
@@ -73,15 +76,23 @@ def has_literal_password(address: str) -> bool:
 
 def _spans_in_value(text: str) -> Iterator[tuple[int, int]]:
     literal = _REFERENCE.sub(lambda match: "\0" * len(match[0]), text)
-    for match in (*_URL_PASSWORD.finditer(literal), *_CHAT_WEBHOOK.finditer(literal)):
-        if match[1].strip("\0"):
-            yield match.span(1)
+    for match in _URL_PASSWORD.finditer(literal):
+        if match["secret"].strip("\0") and not _is_host_and_port(match["user"], match["secret"]):
+            yield match.span("secret")
+    yield from (match.span(1) for match in _CHAT_WEBHOOK.finditer(literal))
     for secret in set(secret_rules.in_text(_ORDINARY_OPTION.sub(" ", _REFERENCE.sub("${}", text)))):
         if value := re.escape(secret.rstrip(",]}")):
             yield from (match.span() for match in re.finditer(rf"""(?<=[= "']){value}(?!\w)""", literal))
     for match in _LIST_OPTION.finditer(text):
         if _is_password(match[1], match[2]):
             yield match.span(2)
+
+
+def _is_host_and_port(name: str, rest: str) -> bool:
+    """Whether the `NAME:REST` before an `@` is clearly no login. `ann:123/x` could be one."""
+    if (port := _PORT.match(rest)) is None:
+        return False
+    return "\0" in port[1] or bool(_PLAIN_HOST.fullmatch(name) or _OPTION_VALUE.search(rest))
 
 
 def _spans_in_yaml(line: str) -> Iterator[tuple[int, int]]:

@@ -36,9 +36,24 @@ def test_only_the_password_of_a_line_is_masked(line: str, password: str) -> None
     assert masked == expected
 
 
+@pytest.mark.parametrize("password", ["123/x", "123/", "1883?x", "80#x", "12/3?x"])
+def test_a_password_that_begins_like_a_port_is_refused_and_hidden(
+    tmp_path: Path, password: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HEADWORKS_HOME", str(tmp_path / "home"))
+    stage = f"{{from: 'mqtts://ann.lee:{password}@hub.test/plant', to: raw}}"
+    (tmp_path / "platform.yaml").write_text(f"platform: p\ntopics: {{raw: {{}}}}\nstages: {{s: {stage}}}\n")
+    assert main(["validate", str(tmp_path)])
+    output = "".join(capsys.readouterr())
+    assert "a literal password" in output and password not in output
+
+
 @pytest.mark.parametrize(
     "line",
     [
+        "to: http://localhost:8000/users/@me",
+        "to: http://10.0.0.5:8000/users/@me",
+        "to: https://api.test:8443/in?from=ops@example.org",
         "to: smtp://${env:USER}:${secret:mail}@mail.test:587?to=ops@example.org",
         "to: smtp://mail.test:${port}?to=ops@example.org",
         "from: https://api.test:8443/now#token=${secret:api}&token_url=https://login.test",

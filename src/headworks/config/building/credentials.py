@@ -12,7 +12,7 @@ from headworks.errors import Refused
 
 LITERAL_PASSWORD = (
     "a literal password is not allowed because the configuration is stored and displayed",
-    "run `hw secret set NAME`, and write ${secret:NAME} in its place",
+    "run `hw secret set NAME`, and write ${secret:NAME} in its place; an `@` in a path is written %40",
 )
 
 
