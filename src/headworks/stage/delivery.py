@@ -43,6 +43,7 @@ from headworks.stage.interface import (
     Suspendable,
     move_position,
 )
+from headworks.stage.notices import Notices
 from headworks.stage.opening import opening_slot
 from headworks.stage.tick.slots import next_slot
 from headworks.stage.transforms.transform import Result, Sql, Transform, Unchanged, lookups_of
@@ -108,6 +109,7 @@ class Delivery:
         self._records_max = float("inf")  # of one write
         self._blocked_at: dict[int, Position] | None = None  # the stored positions when a write failed
         self._storing_node = StoringNode()
+        self._notices = Notices()
         self._may_idle, self._active_at = ends.may_idle, time.monotonic()
         self.is_idle = False  # it has nothing to write, and calls `on_active` before it has anything new to report
         self.on_active: Callable[[], object] = lambda: None
@@ -137,7 +139,7 @@ class Delivery:
         counts = self.counts
         never_matches = counts.unmatched >= UNMATCHED_MIN and not (counts.delivered or counts.filtered)
         of_join = "no record so far has a matching row in the lookups" if never_matches else ""
-        return "; ".join(filter(None, (*warnings, of_join, getattr(self._target, "warning", ""))))
+        return "; ".join(filter(None, (*warnings, of_join, str(self._notices), getattr(self._target, "warning", ""))))
 
     @property
     def alarms(self) -> Alarms | None:
@@ -483,6 +485,8 @@ class Delivery:
         if not expired:
             return counts
         log.warning("%s: %s older than `max_age` not sent", self.name, pluralize(expired, "record"))
+        text = f"{self.name}: records beyond `max_age` were not sent; check the target and the producer's clock"
+        self._notices.add("expired", text)
         return counts + RecordCounts(delivered=-expired, expired=expired)
 
     def _before_writing(self, records: Sequence[Record]) -> None:

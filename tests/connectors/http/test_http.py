@@ -200,6 +200,7 @@ def test_a_record_beyond_max_age_is_counted_instead_of_sent(
     sent = [post.body for post in server.posts] if not options else [item["value"] for item in server.posts[0].body]
     assert sent == [{"age": 1800}, {"age": -1800}, {"age": 0}]
     assert delivery.counts == RecordCounts(received=5, delivered=3, expired=2)
+    assert "`max_age`" in delivery.warning
 
 
 @pytest.mark.parametrize("delay", ["outage", "connecting"])

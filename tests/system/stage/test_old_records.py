@@ -83,6 +83,7 @@ def test_a_stage_that_is_added_to_a_running_plant_sends_no_old_command() -> None
         here.hw("up", str(here.folder), "--wait").good()
         here.hw("topic", "produce", "power", '{"state": "ON"}').good()
         wait_for(lambda: "2 received = 1 delivered + 1 expired" in here.hw("why", "lamps").out, "the counts")
+        wait_for(lambda: "records beyond `max_age` were not sent" in here.hw("status").out, "the warning")
         assert [post.body for post in lamp.posts] == [{"state": "ON"}]
 
 
