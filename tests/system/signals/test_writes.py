@@ -99,6 +99,15 @@ def test_each_outcome_has_its_exit_status(plant: Plant, words: str, status: int,
     assert text in done.out + done.err
 
 
+def test_a_refused_flag_is_not_listed_as_a_number(plant: Plant) -> None:
+    here, _ = plant
+    assert here.hw("values", "write", "pasteur", "setpoint", "true", "--note", "flag").code == 2
+    query = "select value, text, outcome from platform.writes where note = 'flag'"
+    assert here.hw("query", query, "--json").good().json["rows"] == [
+        {"value": None, "text": "true", "outcome": "refused"}
+    ]
+
+
 def test_a_deadline_in_milliseconds_is_refused(plant: Plant) -> None:
     here, device = plant
     status, _ = post(here, json.dumps({**REQUEST, "value": 75, "not_after": time.time() * 1000}))

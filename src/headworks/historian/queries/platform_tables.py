@@ -16,6 +16,7 @@ from headworks.errors import NotFound
 from headworks.foundation.http_client import with_query
 from headworks.historian.queries.scan import Scan
 from headworks.history.files.parquet_columns import TIME
+from headworks.model.signals.writes import value_text
 from headworks.names import EVERY
 from headworks.nodes import identity
 from headworks.roles import is_internal_topic
@@ -125,11 +126,13 @@ def _writes(client: Client, scan: Scan, warn: _Warn) -> Iterator[_Row]:
     if len(response["writes"]) == WRITES_MAX:
         warn("the oldest writes of this period are missing, because there are too many")
     for write in response["writes"]:
+        value = write["value"]
+        is_refused_flag = isinstance(value, bool) and write["outcome"] == "refused"  # its field may take only numbers
         yield {name: write[name] or None for name in ("field", "node", "unit", "outcome", "reason", "note")} | {
             "time": _time_ms(write["at"]),
             "key": write["device"],
-            "value": _number(write["value"]),
-            "text": write["value"] if isinstance(write["value"], str) else None,
+            "value": None if is_refused_flag else _number(value),
+            "text": value_text(value) if isinstance(value, str | bool) else None,
             "value_before": _number(write["before"]),
             "value_after": _number(write["after"]),
             "author": write["by"],
