@@ -3,6 +3,7 @@
 import socket
 import struct
 import time
+from itertools import pairwise
 
 import pytest
 from playwright.sync_api import Browser, Route, expect
@@ -71,6 +72,23 @@ def test_a_controller_changes_a_setpoint(browser: Browser) -> None:
             expect(dialog).to_contain_text("instead of 74.5")
             assert not tab.errors()
         assert [write.values for write in device.writes()] == [[745], [750]]
+
+
+@pytest.mark.slow
+def test_a_second_change_need_not_wait_for_the_next_poll(browser: Browser) -> None:
+    with libmodbus_server(holding={SETPOINT: 730}) as device, site() as here:
+        here.up(stage_on(device.port).replace("/1\n", "/1?every=1h\n"))
+        wait_until_writable(here)
+        tab = tab_of(here, browser, "cleo", "controller")
+        page = tab.page
+        with page.context:
+            tab.open("devices")
+            for before, value in pairwise(["73", "74", "75", "76"]):
+                page.get_by_role("button", name="Change setpoint of pasteur").click()
+                page.get_by_label("New value").fill(value)
+                assert agree(tab) == f"hw values write pasteur setpoint {value} --expect {before}"
+                expect(page.get_by_role("log")).to_contain_text(f"Confirmed: setpoint of pasteur is {value} °C")
+        assert [write.values for write in device.writes()] == [[740], [750], [760]]
 
 
 @pytest.mark.slow

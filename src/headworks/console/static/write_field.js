@@ -17,8 +17,14 @@ const HEADINGS = {
  * @typedef {number | boolean | string} Value
  * @typedef {{ min: number | null, max: number | null, values: Value[] }} Limits
  * @typedef {{ key: string, stage: string, node?: string, writable?: Record<string, Limits> }} Device
- * @typedef {{ field: string, value: Value | null, unit?: string, state: string }} Reading
+ * @typedef {{ field: string, value: Value | null, unit?: string, state: string, at: number }} Reading
  */
+
+/**
+ * The value that the last write to each field has read from its device. The page lacks it until the next poll.
+ * @type {Map<string, { value: Value, at: number }>}
+ */
+const readByWrites = new Map();
 
 /** @param {Value | null} value */
 const word = (value) =>
@@ -65,7 +71,10 @@ function inputFor({ min, max, values }, unit) {
  * @param {Limits} limits
  * @param {() => unknown} done
  */
-function change({ key, stage, node = "" }, { field, value: expect, unit }, limits, done) {
+function change({ key, stage, node = "" }, { field, value: shown, unit, at }, limits, done) {
+  const signal = JSON.stringify([node, stage, key, field]);
+  const read = readByWrites.get(signal);
+  const expect = read && read.at > at ? read.value : shown;
   const { input, label } = inputFor(limits, unit);
   const note = h("input", { maxlength: NOTE_CHARS_MAX, autocomplete: "off" });
   const name = node ? `${key}@${node}` : key;
@@ -77,11 +86,13 @@ function change({ key, stage, node = "" }, { field, value: expect, unit }, limit
     const value = parsed(input.value.trim(), limits);
     deadline ??= now() + WRITE_S;
     const body = { device: key, field, value, expect, note: note.value.trim(), stage, node, not_after: deadline };
-    /** @type {{ outcome: "confirmed" | keyof typeof HEADINGS, reason: string }} */
-    const { outcome, reason } = await send("v1/writes", body).catch((fault) => {
+    /** @type {{ outcome: "confirmed" | keyof typeof HEADINGS, reason: string, before: Value?, after: Value? }} */
+    const { outcome, reason, before, after } = await send("v1/writes", body).catch((fault) => {
       if (fault.status && fault.code !== "key_reused") deadline = null;
       throw fault;
     });
+    const current = outcome === "refused" ? before : after;
+    if (current !== null) readByWrites.set(signal, { value: current, at: now() });
     if (outcome === "confirmed") return `Confirmed: ${field} of ${name} is ${withUnit(value, unit)}`;
     return { text: HEADINGS[outcome], more: reason, isFailure: true };
   }

@@ -20,7 +20,7 @@ const signalOf = ({ topic, shared_topic, key, node }, field) => ({ topic: (node 
 function readingOf(device, { field, value, unit, at, state }, alarms) {
   const shown = measured(value, unit), alarm = alarms.find(({ reading }) => reading.field === field);
   return h("div", { class: state === "good" ? alarm?.severity : "outdated" }, h("dt", {}, field), h("dd", { class: value?.length > WORD_CHARS && "long" }, h("a", { href: trendsLink([signalOf(device, field)]), title: `Trend of ${field}` }, shown),
-    state !== "good" && (state === "bad" || state !== device.state) && stateBadge(state), device.at - at > LAGGING_S && h("small", {}, age(at)), changeButton(device, { field, value, unit, state })));
+    state !== "good" && (state === "bad" || state !== device.state) && stateBadge(state), device.at - at > LAGGING_S && h("small", {}, age(at)), changeButton(device, { field, value, unit, state, at })));
 }
 
 function failureOf({ reason, doubt, since_at, gateway }, alert) {
