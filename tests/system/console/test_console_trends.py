@@ -4,6 +4,7 @@ import csv
 import re
 from collections.abc import Iterator
 from datetime import datetime
+from itertools import pairwise
 from urllib.parse import parse_qs
 
 import pytest
@@ -151,6 +152,21 @@ def test_a_view_is_replaced_deleted_and_applied_as_a_dashboard(plant: Site, brow
 
 
 @pytest.mark.slow
+@pytest.mark.slow
+@pytest.mark.parametrize("width", [320, 390])
+def test_time_labels_stay_apart_on_a_phone(plant: Site, browser: Browser, width: int) -> None:
+    tab = log_in(plant, browser, "viewer", width=width)
+    with tab.page.context:
+        end = STOP_DAY.timestamp() + 12 * HOUR_S
+        for length_s in (4, 60, 4 * HOUR_S, 96 * HOUR_S):
+            tab.page.goto("about:blank")
+            tab.open(f"trends?{SIGNALS}&from={end - length_s:.0f}&until={end:.0f}")
+            labels = tab.page.locator(".time-axis span")
+            expect(labels.nth(1)).to_be_visible()
+            boxes = labels.evaluate_all("spans => spans.map(span => span.getBoundingClientRect())")
+            assert min(after["left"] - before["right"] for before, after in pairwise(boxes)) >= 6, length_s
+
+
 def test_a_viewer_navigates_by_touch_and_keyboard_on_a_phone(plant: Site, browser: Browser) -> None:
     tab = log_in(plant, browser, "viewer", width=360)
     page, figure = tab.page, tab.page.get_by_role("figure")

@@ -16,6 +16,7 @@ import { stateColours } from "./state_colours.js";
 import { arrange, axisOf, earlierLine, extremesOf, numberText, PRESUMED, presumptionText, readAt } from "./traces.js";
 
 const TICK_SPACING_PX = 84;
+const LABEL_GAP_PX = 6;
 const NARROW_PX = 600; // a narrower chart has two axes per lane
 const READOUT_PX = 340; // with this much room, it leaves the time before the cursor visible
 const READOUT_ROWS_MAX = 22; // per column
@@ -236,14 +237,30 @@ export class SignalChart {
       if (lane.isBand) painter.band(lane.traces[0]);
       else painter.numbers(axes[index]);
     }
-    const labels = ticks.map(({ at, label, date }) => {
-      const style = {
-        "--at": String((at - range[0]) / (range[1] - range[0])),
-        "--half": `${0.33 * Math.max(label.length, date.length)}em`,
-      };
-      return h("span", { style }, label, h("b", {}, date));
-    });
-    patch(this.axis, labels);
+    patch(this.axis, this.timeLabels(ticks, range));
+  }
+
+  /**
+   * A label at an edge moves inwards. One that would touch its predecessor is left out, and the next one gets its date.
+   * @param {ReturnType<typeof timeTicks>} ticks
+   * @param {number[]} range
+   */
+  timeLabels(ticks, [from, to]) {
+    const fontPx = Number.parseFloat(getComputedStyle(this.axis).fontSize);
+    const labels = [];
+    let freePx = 0;
+    let date = "";
+    for (const { at, label, date: newDate } of ticks) {
+      date = newDate || date;
+      const halfPx = 0.33 * fontPx * Math.max(label.length, date.length);
+      const tickPx = this.area.left + (this.area.width * (at - from)) / (to - from);
+      const centrePx = Math.max(halfPx, Math.min(tickPx, this.node.clientWidth - halfPx));
+      if (centrePx - halfPx < freePx) continue;
+      freePx = centrePx + halfPx + LABEL_GAP_PX;
+      labels.push(h("span", { style: { "--centre": `${centrePx}px` } }, label, h("b", {}, date)));
+      date = "";
+    }
+    return labels;
   }
 
   /** Resolves CSS variables for the current theme, which a canvas cannot do. */
