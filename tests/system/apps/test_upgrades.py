@@ -259,6 +259,8 @@ def test_a_file_that_was_rolled_back_is_not_applied_again_by_itself(shop: Shop) 
     assert shop.client.config()["spec"]["units"]["main/other"]["command"] == command
     assert "hw up DIRECTORY --again" in here.hw("status").good().out
     here.hw("up", ".", "-d", "--again").good()
+    previous = here.hw("releases", "main", "--json").json["releases"][-2]
+    assert here.hw("rollback", "main", str(previous["number"]), "--plan", "--json").json["to"] == previous["name"]
     assert shop.client.config()["spec"]["units"]["main/other"]["command"] == ["sleep", "100001"]
 
 

@@ -76,7 +76,7 @@ def _select_config(state: State, selector: str | int | None) -> Release:
     current = applied[-1].digest if applied else ""
     earlier = [release for release in applied[:-1] if release.spec.units and release.digest != current]
     if selector is not None:
-        matches = [release for release in earlier if selector in (release.name, release.number)]
+        matches = [release for release in earlier if str(selector) in (release.name, str(release.number))]
     else:
         matches = [release for release in earlier if release.outcome != "rolled back"]
     if matches:
