@@ -69,6 +69,7 @@ def test_one_cause_sends_one_alert_and_a_planned_restart_sends_none() -> None:
         platform.kill_system()
         (alert,) = platform.get("/v1/alerts")["alerts"]
         assert (alert["about"], alert["note"], alert["waiting"]) == ("main/db", "a disk comes", 50)
+        assert [platform.get(f"/v1/alerts?limit={limit}")["alerts"] for limit in (0, 1)] == [[], [alert]]
         assert alert.pop("output") == ["no space on /data"]
         assert platform.get("/v1/why/db")["alert"] == platform.get("/v1/problems")["problems"][0]["alert"] == alert
         status, answer = platform.call("POST", "/v1/alerts/web", {})

@@ -118,6 +118,8 @@ async def alerts(context: ApiContext, http: Http) -> Alerts:
     if calling_node(http):
         hidden |= {id for id, alert in stored.items() if alert.problem.shared}
     selected = sorted((alert for id, alert in stored.items() if id not in hidden), key=lambda alert: alert.since_at)
+    if not (is_all or http.query_params.get("about") or http.query_params.get("search")):  # those need every alert
+        selected = selected[:limit]
     shapes = _current_shapes(context, selected)
     for index in [index for index, alert in enumerate(selected) if alert.problem.run and limit][-EXPLAINED_MAX:]:
         shapes[index] = replace(shapes[index], output=await run_output(http, context.home, selected[index].problem.run))
