@@ -1,6 +1,6 @@
 """Changes that people make: the settings of a plan, and the entries of the change history."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import Literal
 
 from msgspec import Struct
@@ -56,12 +56,6 @@ class SettingChange(Struct, frozen=True):
             return f"plan: {self.new}"
         suffix = " (changed)" if self.old == self.new else ""
         return f"{self.key}: {self.old or '(none)'} → {self.new or '(none)'}{suffix}"
-
-
-def with_amounts(settings: Iterable[SettingChange], deletions: Iterable[SettingChange]) -> list[SettingChange]:
-    """Replace the settings that delete stored data with their measured versions."""
-    measured = {setting.key: setting for setting in deletions}
-    return [measured.get(setting.key, setting) for setting in settings]
 
 
 def unconfirmed(deletions: Sequence[SettingChange], remedy: str = "confirm with --yes") -> Refused:

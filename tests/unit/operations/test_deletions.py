@@ -9,6 +9,7 @@ import pytest
 
 from headworks.config import load
 from headworks.config.differences.compare import changed_settings
+from headworks.config.differences.risks import with_amounts
 from headworks.errors import Refused
 from headworks.foundation.redact import Redactor
 from headworks.host.offsite_status import BackupStatus, write_status
@@ -18,6 +19,7 @@ from headworks.operations.deletions import measure_deletions
 from headworks.streams.log.log import Log
 from headworks.streams.log.record_batch import Record
 from support.archive_directory import Archive, ago
+from support.config import loaded_from
 
 TOPIC = "topics: {t: {%s}}"
 TARGET = "topics: {t: {}}\nstages: {s: {from: t, to: '%s'}}"
@@ -90,6 +92,20 @@ def test_an_existing_target_that_cannot_be_measured_counts(
     tmp_path: Path, old: str, new: str, is_local: bool, expected: list[str]
 ) -> None:
     assert amounts(tmp_path, TARGET % old, TARGET % new, is_local=is_local) == expected
+
+
+def test_a_new_archive_is_a_risk_only_if_it_finds_old_files(tmp_path: Path) -> None:
+    def risks(text: str) -> list[str]:
+        old, new = (loaded_from(tmp_path, f"platform: p\n{body}").spec for body in (TOPIC % "", text))
+        settings = changed_settings(old, new, Redactor(()))
+        return [
+            item.key for item in with_amounts(settings, measure_deletions(tmp_path, old, new, settings)) if item.risk
+        ]
+
+    assert risks(TOPIC % "history: 30d") == risks(TARGET % "parquet:a/?retention=30d") == []
+    assert risks(TARGET % "sqlite:a?table=t&retention=30d") == ["stages.s.to"]
+    Archive(tmp_path / "a").fill(80, 5)
+    assert risks(TARGET % "parquet:a/?retention=30d") == ["stages.s.to"]
 
 
 def test_logs_count_beyond_their_new_limit(tmp_path: Path) -> None:

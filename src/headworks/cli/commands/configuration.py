@@ -51,7 +51,7 @@ lazy from headworks.config import Loaded, Plan, load, settings
 lazy from headworks.config import explain as explained
 lazy from headworks.config import plan as compare
 lazy from headworks.config.differences.adopted_topics import ActualTopics, newly_declared, with_adoption_risks
-lazy from headworks.config.differences.risks import stores_at_risk
+lazy from headworks.config.differences.risks import stores_at_risk, with_amounts
 lazy from headworks.config.inline_secrets import mask_settings, mask_value
 lazy from headworks.config.known_secrets import redactor_for_plan
 lazy from headworks.config.outbound import pending_outbound
@@ -61,7 +61,7 @@ lazy from headworks.config.schema.describe import fields_below
 lazy from headworks.config.yaml_writing import yaml_lines
 lazy from headworks.host.data_directories import abandoned_data
 lazy from headworks.host.releases.apps_directory import use_apps_directory
-lazy from headworks.model.changes import SettingChange, unconfirmed, with_amounts
+lazy from headworks.model.changes import SettingChange, unconfirmed
 lazy from headworks.model.specs import PlatformSpec
 lazy from headworks.operations.older_platform import check_supported
 lazy from headworks.operations.services.namespaces import empty_databases

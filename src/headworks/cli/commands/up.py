@@ -69,11 +69,11 @@ lazy from headworks.cli.init_process import continue_in_child
 lazy from headworks.config import Loaded, Plan, plan
 lazy from headworks.config.differences.adopted_topics import with_adoption_risks
 lazy from headworks.config.differences.divisions import DIVISION_CHANGES
-lazy from headworks.config.differences.risks import stores_at_risk
+lazy from headworks.config.differences.risks import stores_at_risk, with_amounts
 lazy from headworks.config.known_secrets import redactor_for_plan
 lazy from headworks.core.config_history import rolled_back
 lazy from headworks.core.releases.deployed_apps import from_files
-lazy from headworks.model.changes import SettingChange, unconfirmed, with_amounts
+lazy from headworks.model.changes import SettingChange, unconfirmed
 lazy from headworks.model.home_format import FORMAT
 lazy from headworks.model.specs import PlatformSpec
 lazy from headworks.nodes import topic_location

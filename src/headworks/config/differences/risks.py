@@ -2,10 +2,12 @@
 
 import math
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import cache
 from typing import Any, Literal, NamedTuple
+
+from msgspec.structs import replace
 
 from headworks.config.differences.history_risks import detached_topic
 from headworks.config.differences.limits import Limits
@@ -31,6 +33,7 @@ _ENCRYPTED = re.compile(
     rf"\b(?:{_TLS_CONNECTORS}|smtps|rediss|wss)://|sslmode=(?:require|verify)|tls=(?:1|true)|security=sign",
     re.IGNORECASE,
 )
+_DIRECTORY_TARGET = re.compile(r"parquet:\S+")
 _LOOPBACK = ("127.", "localhost", "[::1]", "::1")
 
 
@@ -226,6 +229,21 @@ def stores_at_risk(setting: SettingChange) -> list[Store]:
         if pattern.fullmatch(setting.key) and rule.warning in setting.warning:
             return [*stores, rule.store] if rule.store else stores
     return stores
+
+
+def with_amounts(settings: Iterable[SettingChange], deletions: Iterable[SettingChange]) -> list[SettingChange]:
+    """Replace the settings that delete stored data with their measured versions, and clear new, harmless archives."""
+    measured = {setting.key: setting for setting in deletions}
+    return [
+        measured.get(setting.key, replace(setting, risk=None, warning="") if _adds_archive(setting) else setting)
+        for setting in settings
+    ]
+
+
+def _adds_archive(setting: SettingChange) -> bool:
+    """Whether only files from the past in a directory of this node are at risk, which a measurement would find."""
+    is_new_directory = setting.old is None and _DIRECTORY_TARGET.fullmatch(setting.new or "") is not None
+    return is_new_directory and setting.key.startswith("stages.") and stores_at_risk(setting) == ["targets"]
 
 
 def risk_of_removal(section: str, unit: UnitSpec) -> tuple[Risk | None, str]:

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import msgspec
 
-from headworks.config.differences.risks import stores_at_risk
+from headworks.config.differences.risks import stores_at_risk, with_amounts
 from headworks.host.process_log import log
-from headworks.model.changes import SettingChange, unconfirmed, with_amounts
+from headworks.model.changes import SettingChange, unconfirmed
 from headworks.model.releases.releases import Release
 from headworks.model.specs import PlatformSpec
 from headworks.system.api.context import ApiContext

@@ -7,12 +7,13 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from headworks.config.differences.risks import with_amounts
 from headworks.core.releases.deployed_apps import release_of, releases_of
 from headworks.errors import Conflict, NotFound, Refused
 from headworks.host.containers.pins import Pins, read_pins
 from headworks.host.releases.folders import AppFolder
 from headworks.host.releases.shared_sources import pins_file
-from headworks.model.changes import SettingChange, with_amounts
+from headworks.model.changes import SettingChange
 from headworks.model.releases.releases import Release
 from headworks.model.specs import PlatformSpec, UnitSpec
 from headworks.system.api.access.caller import grant_of
