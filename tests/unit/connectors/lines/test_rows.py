@@ -236,3 +236,28 @@ def test_a_failed_read_of_a_sensor_is_a_bad_reading(tmp_path: Path) -> None:
         "28-gone/w1_slave": "No such file or directory",
         "28-pipe/w1_slave": "it is not a regular file",
     }
+
+
+def test_files_that_grow_together_share_their_rows_in_the_repeated_hour(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    stage = Following(monkeypatch, tmp_path, "*.csv?key=tank&columns=at,device", fields=LOCAL_TIME)
+    times, names = list(range(CHANGE_S - 9000, CHANGE_S + 7200, 900)), ["month.csv", "day.csv"]
+    stage.append(names[0], local_row(times[0]))
+    for time_s in times[1:]:
+        names.reverse()
+        for name in names:
+            stage.append(name, local_row(time_s))
+            stage.run(2)
+    stage.run(15)
+    assert stored_times(stage) == times and not stage.incidents
+
+
+def test_shared_rows_may_have_several_lines(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    stage = Following(monkeypatch, tmp_path, "*.csv?key=tank", fields=LOCAL_TIME)
+    times = list(range(CHANGE_S - 90_000, CHANGE_S - 80_000, 1000))
+    rows = [local_row(time_s).rstrip() + ',"checked\nby Ann"\n' for time_s in times]
+    for name, part in (("month.csv", rows[:8]), ("day.csv", rows[4:])):
+        stage.append(name, "at,device,note\n" + "".join(part))
+        stage.run(15)
+    assert stored_times(stage) == times and not stage.incidents

@@ -58,6 +58,7 @@ class Chunk:
     start: int
     data: bytes
     rows: list[Row] = field(default_factory=list)
+    rows_start: int = 0  # the index of `data` at which the first of them begins
     paces: dict[int, Pace] = field(default_factory=dict)  # by the end of a row
     last: Row | None = None
     has_more: bool = False  # rows can be read at once
@@ -135,6 +136,8 @@ def _split(chunk: Chunk, reader: RowReader, rows_max: int, *, is_settled: bool) 
     is_torn = State.TORN in chunk.entry.state and chunk.start + index >= layout.data_offset
     index = max(index, layout.data_offset - chunk.start)
     for row in reader.rows(data, index, layout, is_torn=is_torn, is_final=is_settled and is_at_end):
+        if not chunk.rows:
+            chunk.rows_start = index
         chunk.last, index = row, row.end
         if row.value is not None:
             chunk.rows.append(row)

@@ -13,6 +13,8 @@ from headworks.connectors.lines.runtime.keys import Evidence
 from headworks.connectors.lines.runtime.ledger import FileEntry, Pace, State
 from headworks.connectors.lines.runtime.listing import LogFile, Replaced
 
+_BREAKS = b"\r\n\0"
+
 
 class Neighbour(NamedTuple):
     """Another file of the key."""
@@ -28,10 +30,11 @@ class _Comparison:
         self.searched_bytes = 0
         self.has_shared_rows = False
         self.has_diverged = False
+        self.shift: int | None = None  # from the latest shared row to its offset in the neighbour
 
 
 class Repeats:
-    """For rows with a declared time. No search begins in a repeated hour, where equal times prove nothing."""
+    """For rows with a declared time. In a repeated hour, equal rows count only if they continue shared ones."""
 
     def __init__(self, evidence: Evidence, report: Callable[[str], None]) -> None:
         self._evidence, self._report = evidence, report
@@ -62,15 +65,21 @@ class Repeats:
 
     def _after_repeats(self, chunk: Chunk, neighbours: Sequence[Neighbour]) -> FileEntry | None:
         """The entry after the rows that a neighbour has delivered, if the chunk begins with one."""
-        if not (times := self._evidence.moments(chunk.file, chunk.rows[:1])):
+        if not chunk.rows:
             return None
+        times = self._evidence.moments(chunk.file, chunk.rows[:1])
         for other in neighbours:
+            if not times:
+                with suppress(PermissionError):
+                    if skipped := self._after_shared_rows(chunk, other, is_searched=False):
+                        return skipped
+                continue
             extent = self._evidence.extent(other.file)
             if not (extent and extent.start <= times[0] <= extent.end):
                 continue
             comparison = self._comparisons[chunk.entry.number][other.entry.number]
             with suppress(PermissionError):
-                if skipped := self._after_shared_rows(chunk, other, comparison.searched_bytes):
+                if skipped := self._after_shared_rows(chunk, other, is_searched=True):
                     comparison.has_shared_rows = True
                     return skipped
             comparison.searched_bytes = other.entry.read.offset
@@ -81,13 +90,21 @@ class Repeats:
                     self._report(f"{names} and then differs, so rows may be repeated")
         return None
 
-    def _after_shared_rows(self, chunk: Chunk, other: Neighbour, searched_bytes: int) -> FileEntry | None:
+    def _after_shared_rows(self, chunk: Chunk, other: Neighbour, *, is_searched: bool) -> FileEntry | None:
+        """Unless the first row `is_searched`, it must be where the earlier shared rows lead to."""
         row, delivered = chunk.rows[0], other.entry.read
-        text_end = len(chunk.data[: row.end].rstrip(b"\r\n\0"))
+        comparison = self._comparisons[chunk.entry.number][other.entry.number]
+        text_start = row.end - len(chunk.data[chunk.rows_start : row.end].lstrip(_BREAKS))
+        text_end = len(chunk.data[: row.end].rstrip(_BREAKS))
         with chunk.file.opened() as opened, other.file.opened() as original:
-            start = max(chunk.entry.read.offset, line_start(opened, chunk.start + text_end))
-            line = chunk.data[start - chunk.start : text_end]
-            offset = _last_offset(original, line, searched_bytes, delivered.offset)
+            start = max(chunk.entry.read.offset, line_start(opened, chunk.start + text_start))
+            text = chunk.data[start - chunk.start : text_end]
+            if is_searched:
+                offset = _last_offset(original, text, comparison.searched_bytes, delivered.offset)
+            elif comparison.shift is not None and (expected := start + comparison.shift) >= 0:
+                offset = _last_offset(original, text, expected, min(expected + len(text), delivered.offset))
+            else:
+                return None
             if offset is None or self._evidence.value_at(other.file, offset) != row.value:  # the headers may differ
                 return None
             count = shared_bytes(
@@ -95,6 +112,8 @@ class Repeats:
             )
             if mark_at(original, delivered.offset) != delivered:
                 raise Replaced(other.file.path)
+            comparison.shift = offset - start
+            self._comparisons[other.entry.number][chunk.entry.number].shift = start - offset
             entry = chunk.after(row)._replace(pace=other.entry.pace if offset + count == delivered.offset else Pace())
             if (end := line_start(opened, start + count)) <= entry.read.offset:
                 return entry
