@@ -104,6 +104,8 @@ def test_a_new_archive_is_a_risk_only_if_it_finds_old_files(tmp_path: Path) -> N
 
     assert risks(TOPIC % "history: 30d") == risks(TARGET % "parquet:a/?retention=30d") == []
     assert risks(TARGET % "sqlite:a?table=t&retention=30d") == ["stages.s.to"]
+    both = "topics: {t: {}}\nstages: {s: {from: t, to: ['parquet:a/', 'sqlite:a?table=t&retention=30d']}}"
+    assert risks(both) == ["stages.s.to"]
     Archive(tmp_path / "a").fill(80, 5)
     assert risks(TARGET % "parquet:a/?retention=30d") == ["stages.s.to"]
 

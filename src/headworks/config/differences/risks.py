@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from headworks.config.differences.history_risks import detached_topic
 from headworks.config.differences.limits import Limits
-from headworks.connector_api.registry import SCHEMES
+from headworks.connector_api.registry import LOCAL_ARCHIVE_KINDS, SCHEMES
 from headworks.foundation.addresses import strip_credentials
 from headworks.foundation.durations import duration
 from headworks.model.alarms.alerts import SEVERITIES
@@ -33,7 +33,6 @@ _ENCRYPTED = re.compile(
     rf"\b(?:{_TLS_CONNECTORS}|smtps|rediss|wss)://|sslmode=(?:require|verify)|tls=(?:1|true)|security=sign",
     re.IGNORECASE,
 )
-_DIRECTORY_TARGET = re.compile(r"parquet:\S+")
 _LOOPBACK = ("127.", "localhost", "[::1]", "::1")
 
 
@@ -241,8 +240,9 @@ def with_amounts(settings: Iterable[SettingChange], deletions: Iterable[SettingC
 
 
 def _adds_archive(setting: SettingChange) -> bool:
-    """Whether only files from the past in a directory of this node are at risk, which a measurement would find."""
-    is_new_directory = setting.old is None and _DIRECTORY_TARGET.fullmatch(setting.new or "") is not None
+    """Whether the only risk is to old files in a directory of this node, which a measurement would find."""
+    kinds = [address.partition(":")[0] for address in (setting.new or "").split()]
+    is_new_directory = setting.old is None and len(kinds) == 1 and kinds[0] in LOCAL_ARCHIVE_KINDS
     return is_new_directory and setting.key.startswith("stages.") and stores_at_risk(setting) == ["targets"]
 
 
