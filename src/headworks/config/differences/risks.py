@@ -2,14 +2,16 @@
 
 import math
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import cache
 from typing import Any, Literal, NamedTuple
 
+from msgspec.structs import replace
+
 from headworks.config.differences.history_risks import detached_topic
 from headworks.config.differences.limits import Limits
-from headworks.connector_api.registry import SCHEMES
+from headworks.connector_api.registry import LOCAL_ARCHIVE_KINDS, SCHEMES
 from headworks.foundation.addresses import strip_credentials
 from headworks.foundation.durations import duration
 from headworks.model.alarms.alerts import SEVERITIES
@@ -226,6 +228,22 @@ def stores_at_risk(setting: SettingChange) -> list[Store]:
         if pattern.fullmatch(setting.key) and rule.warning in setting.warning:
             return [*stores, rule.store] if rule.store else stores
     return stores
+
+
+def with_amounts(settings: Iterable[SettingChange], deletions: Iterable[SettingChange]) -> list[SettingChange]:
+    """Replace the settings that delete stored data with their measured versions, and clear new, harmless archives."""
+    measured = {setting.key: setting for setting in deletions}
+    return [
+        measured.get(setting.key, replace(setting, risk=None, warning="") if _adds_archive(setting) else setting)
+        for setting in settings
+    ]
+
+
+def _adds_archive(setting: SettingChange) -> bool:
+    """Whether the only risk is to old files in a directory of this node, which a measurement would find."""
+    kinds = [address.partition(":")[0] for address in (setting.new or "").split()]
+    is_new_directory = setting.old is None and len(kinds) == 1 and kinds[0] in LOCAL_ARCHIVE_KINDS
+    return is_new_directory and setting.key.startswith("stages.") and stores_at_risk(setting) == ["targets"]
 
 
 def risk_of_removal(section: str, unit: UnitSpec) -> tuple[Risk | None, str]:
