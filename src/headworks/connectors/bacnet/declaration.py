@@ -49,7 +49,6 @@ SOURCES = (
         complete_address=_with_interval,
         hosts=replace(_SOURCE.hosts, titles=HOST_TITLES, locate=locate, identity="host, port, network and mac"),
         tags=TAGS,
-        suggested_every="30s",
         discover="headworks.connectors.bacnet.runtime.discovery:discover",
     ),
 )

@@ -262,7 +262,9 @@ class Producer:
     ) -> Mapping[int, Sequence[Record]]:
         """Divide the records among the partitions."""
         by_partition: dict[int, list[Record]] = {}
-        count, now_ms = self._count(topic), int(time.time() * 1000)
+        is_known = partition is not None and topic in self._partitions  # so the count does not matter
+        count = self._partitions[topic][0] if is_known else self._count(topic)
+        now_ms = int(time.time() * 1000)
         self._round_robin += 1
         timed = records
         times_ms = timed.timestamps_ms if isinstance(timed, RecordColumns) else map(attrgetter("timestamp_ms"), timed)
