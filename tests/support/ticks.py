@@ -9,7 +9,7 @@ from headworks.stage.pollable_event import PollableEvent
 from headworks.stage.run_context import RunContext, run_context
 from headworks.stage.tick import tick
 from headworks.stage.tick.seat import Seat
-from headworks.stage.tick.ticks import Ticks
+from headworks.stage.tick.tick import Ticks
 from headworks.unit import this_run
 from support.stages import stages_by_hand
 from support.waiting import TIMEOUT_S, wait_for

@@ -28,6 +28,7 @@ USER_REQUESTS = ("operations/plugin_packages.py", "operations/machine/", "cli/co
 UNSYNCED = {
     "kernel interfaces": ("native/*", "host/cgroups/*", "stage/worker_threads.py:name_thread"),
     "a marker for a killed process, unless `begin_durably` syncs it": ("host/pending_changes.py:_create",),
+    "the output of a unit": ("stage/alarms/rule_run.py:_divert",),
     "temporary files and probes": (
         "nodes/bootstrap.py:main", "recipes/keepalived/member.py:*",
         "operations/doctor/homes.py:home_writable", "operations/plugin_packages.py:_own_constraint",
@@ -45,6 +46,7 @@ UNSYNCED = {
         "cli/remote/file_swap.py:_swap", "cli/remote/relocation.py:copy_file", "operations/first_chart/drafting.py:*",
     ),
     "locks, sockets and requests to a running process": (
+        "host/rule_runs.py:request_stop",
         "cli/remote/origins.py:changing", "host/portable_boot/__main__.py:main", "historian/queries/limits.py:slot",
         "cli/topics/manage.py:repair_topic", "host/boot_process.py:__init__", "host/launcher.py:locked",
         "operations/releases/git_hooks.py:_push_lock",

@@ -64,12 +64,18 @@ CONCERNS = {
     "relaying a connection": Concern(r"while \w+ := await \w+\.read\(.*\n +\w+\.write\(", ("foundation/relay.py",)),
     "renewing a lease": Concern(r"engine\.lease\(KeepAlive\(", ("store/kept_lease.py",)),
     "keys of the store": Concern(r'key\.split\("/"', ("model/keys.py",)),
-    "having boot start or stop a process": Concern(  # own processes, units, and an example in a docstring
+    "having boot start or stop a process": Concern(  # own processes, units, rules, and an example in a docstring
         r'(\.call\(|\bask\([^,()]+,)\s*"(spawn|stop)"|\.spawn_many\(',
-        ("system/processes/own_process.py", "system/runs/effects.py", "host/boot_client.py"),
+        (
+            "system/processes/own_process.py",
+            "system/runs/effects.py",
+            "system/runs/rule_stages.py",
+            "host/boot_client.py",
+        ),
     ),
-    "watching an own process": Concern(  # a job runs once
-        r"\.on_own(\.append\(| \+=)", ("system/processes/own_process.py", "system/processes/release_jobs.py")
+    "watching an own process": Concern(  # a job runs once, and the loop restarts rules
+        r"\.on_own(\.append\(| \+=)",
+        ("system/processes/own_process.py", "system/processes/release_jobs.py", "system/runs/rule_stages.py"),
     ),
     "requests to boot on the wire": Concern(  # the second encodes faster, the third only records them
         r'"op":', ("host/boot_protocol.py", "host/boot_client.py", "system/journals/boot_journal.py")

@@ -38,7 +38,7 @@ from headworks.stage.releases.tracker import ReleaseTracker
 from headworks.stage.route import Route
 from headworks.stage.run_context import current_run
 from headworks.stage.tick.reader import TickReader
-from headworks.stage.tick.ticks import Ticks
+from headworks.stage.tick.tick import Ticks
 from headworks.stage.transforms.decoding import RecordDecoder, target_types
 from headworks.stage.transforms.state_store import StateStore
 from headworks.stage.transforms.stateful import StatefulDelivery, StatefulSql

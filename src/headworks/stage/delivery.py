@@ -44,7 +44,6 @@ from headworks.stage.interface import (
     move_position,
 )
 from headworks.stage.notices import Notices
-from headworks.stage.opening import opening_slot
 from headworks.stage.tick.slots import next_slot
 from headworks.stage.transforms.transform import Result, Sql, Transform, Unchanged, lookups_of
 from headworks.streams.log.record_batch import Record
@@ -173,8 +172,7 @@ class Delivery:
         while not stopping.is_set():
             before = self.progress.delivered
             try:
-                with opening_slot() if self.reader is not None and not failures else nullcontext():
-                    self._open()
+                self._open()
                 is_open = True
                 while not stopping.is_set():
                     if self._every_s:

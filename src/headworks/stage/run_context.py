@@ -12,7 +12,7 @@ from contextvars import ContextVar
 from msgspec import Struct, field
 
 from headworks.unit import Unit, this_run
-lazy from headworks.stage.tick.ticks import Ticks
+lazy from headworks.stage.tick.tick import Ticks
 
 
 class PendingIncidents(Struct):

@@ -41,7 +41,7 @@ from headworks.stage.pollable_event import PollableEvent
 from headworks.stage.report_round import ReportRound
 from headworks.stage.run_context import RunContext, run_context
 from headworks.stage.running import END_S, run_stage, tune_garbage_collector
-from headworks.stage.tick.ticks import Ticks
+from headworks.stage.tick.tick import Ticks
 from headworks.stage.worker_door import Door, DoorFiles, ShellConnection
 from headworks.streams.client.handover import handover
 from headworks.unit import Unit

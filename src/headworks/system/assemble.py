@@ -20,6 +20,7 @@ from headworks.foundation.timeline import timeline_of
 from headworks.home import Layout
 from headworks.host import processes
 from headworks.host.cgroups.delegation import release_subtree
+from headworks.host.clock import Clock
 from headworks.host.failpoints import failpoint
 from headworks.migrations.home_files import migrate_files
 from headworks.model.keys import PLATFORM_KEY
@@ -89,22 +90,14 @@ async def assemble(home: Path, closing: AsyncExitStack) -> SystemContext:
 
     installation = installation_of(home)
     controller = Controller(clock, state_store, with_derived(entries), failpoint(directory))
-    journal = BootJournal(home / Layout.BOOT_FOLDER)
-    closing.callback(journal.close)
-    boot_connection, log_subscriptions = BootConnection(str(home), clock, controller, journal), LogSubscriptions(home)
-    boot_connection.plans = RuntimePlans(home)
-    closing.callback(boot_connection.plans.close)
+    boot_connection = _connection_to_boot(home, clock, controller, closing)
+    log_subscriptions = LogSubscriptions(home)
     broker = Broker(str(home), controller, boot_connection)
     rule_stages = RuleStages(str(home), boot_connection, controller, clock)
     controller.effects = EffectRunner(
-        installation,
-        boot_connection,
-        log_subscriptions,
-        clock,
-        controller,
-        rule_stages=rule_stages,
-        check_broker_port=broker.check_port,
-    )
+        installation, boot_connection, log_subscriptions, clock, controller,
+        rule_stages=rule_stages, check_broker_port=broker.check_port,
+    )  # fmt: skip
     closing.callback(lambda: release_subtree(str(home)) if controller.state.shutting_down else None)
     unit_data = UnitData(home, installation.token, controller, clock, store)
     api_sockets = ApiSockets(installation)
@@ -137,6 +130,15 @@ async def assemble(home: Path, closing: AsyncExitStack) -> SystemContext:
         SqlEndpoint(home, controller, boot_connection),
         startup_configs=[],
     )
+
+
+def _connection_to_boot(home: Path, clock: Clock, controller: Controller, closing: AsyncExitStack) -> BootConnection:
+    journal = BootJournal(home / Layout.BOOT_FOLDER)
+    closing.callback(journal.close)
+    connection = BootConnection(str(home), clock, controller, journal)
+    connection.plans = RuntimePlans(home)
+    closing.callback(connection.plans.close)
+    return connection
 
 
 def _copy_settings_to_files(context: SystemContext) -> None:

@@ -6,8 +6,7 @@ from typing import cast
 
 from headworks.stage.route import Route
 from headworks.stage.tick.feed import FRAME_OFFSETS_MAX, SharedBatch, Subscription
-from headworks.stage.tick.tick import Lookups, Tick
-from headworks.stage.tick.ticks import Ticks
+from headworks.stage.tick.tick import Lookups, Tick, Ticks
 from headworks.streams.client.interface import END, KafkaClient
 
 NEAR_OFFSETS_MAX = 2 * FRAME_OFFSETS_MAX  # before the end of a topic

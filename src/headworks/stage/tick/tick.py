@@ -258,6 +258,20 @@ class Tick:
             member.confirm(outcomes.get(member))
 
 
+class Ticks:
+    """The tick of a worker, once a stage needs it. Thread-safe. Any stage can supply `connect`."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._tick: Tick | None = None
+
+    def current(self, connect: Callable[[], KafkaClient]) -> Tick:
+        """The tick of the stages that have caught up."""
+        with self._lock:
+            self._tick = self._tick or Tick(connect)
+            return self._tick
+
+
 def _offset_count(offsets: Mapping[tuple[str, int], int], response: Sequence[RecordBatch]) -> int:
     following = {(batch.topic, batch.partition): batch.following for batch in response}
     return sum(end - offsets[partition] for partition, end in following.items())

@@ -17,7 +17,7 @@ from headworks.stage.kafka.chain import ALL
 from headworks.stage.run_context import RunContext, run_context
 from headworks.stage.tick import seat, tick
 from headworks.stage.tick.feed import Subscription
-from headworks.stage.tick.ticks import Ticks
+from headworks.stage.tick.tick import Ticks
 from headworks.streams.log.record_batch import Record
 from headworks.unit import this_run
 from support.inside import Inside
