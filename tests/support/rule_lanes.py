@@ -5,7 +5,8 @@ from contextlib import contextmanager
 
 import msgspec
 
-from headworks.host.rule_runs import RuleLaunch
+from headworks.host.rule_runs import RuleLaunch, RuleRuns
+from headworks.host.stage_workers import RULES_VARIABLE
 from headworks.model.alarms.rule_reports import RuleReceipt
 from headworks.model.alarms.rules import KeysToRetire, RuleSpec
 from headworks.model.stage.specs import StageSpec
@@ -14,7 +15,7 @@ from headworks.stage.alarms import lane, lane_reader, lanes, rule_delivery, star
 from headworks.stage.alarms.rule_run import RuleRun
 from headworks.streams.log.record_batch import Record
 from support.inside import Inside
-from support.stages import stages_by_hand
+from support.stages import StageProcess, stages_by_hand
 
 STEPS_MAX = 50
 
@@ -27,6 +28,17 @@ def launch_of(name, stage):
     """The token of a rule is its name."""
     variables = {"HEADWORKS_UNIT": f"alert-{name}", "HEADWORKS_TOKEN": name}
     return RuleLaunch(variables | {"HEADWORKS_STAGE": msgspec.json.encode(stage).decode()})
+
+
+def stage_of_rules(folder, bootstrap, stages):
+    """A process for these rules, by name. The test takes the place of the system process."""
+    runs = RuleRuns(folder / "rules")
+    runs.path.mkdir()
+    for name, stage in stages.items():
+        runs.add(f"main/alert-{name}#1", launch_of(name, stage))
+    process = StageProcess(folder, bootstrap, next(iter(stages.values())), "rules")
+    process.env[RULES_VARIABLE] = str(runs.path)
+    return process
 
 
 class RulesByHand(lanes.Lanes):

@@ -1,18 +1,22 @@
 """Multi-node behaviour of the client for external clusters, on three Apache Kafka nodes."""
 
+import signal
 import threading
 import time
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import islice
+from pathlib import Path
 
 import pytest
 
 from headworks.core.scheduling.data_triggers import updated_input
 from headworks.errors import Conflict, Denied, Refused, Unavailable
+from headworks.model.alarms.rules import RuleSpec
 from headworks.model.scheduling.trigger_input import WatchedInput
 from headworks.model.scheduling.triggers import Data
 from headworks.model.specs import TopicSpec
+from headworks.model.stage.specs import StageSpec
 from headworks.model.state import Now
 from headworks.streams.client import topics
 from headworks.streams.client.connect import connect
@@ -27,6 +31,8 @@ from headworks.unit.topics import Topics
 from support.apache import FIRST_S, why_not
 from support.kafka_cluster import PASSWORD, USER, KafkaCluster, kafka_cluster
 from support.ports import free_port
+from support.rule_lanes import stage_of_rules
+from support.stages import produce, values
 from support.waiting import TIMEOUT_S, wait_for
 
 pytestmark = [pytest.mark.timeout(2 * FIRST_S), pytest.mark.slow]
@@ -347,3 +353,25 @@ def test_an_unavailable_cluster_is_reported_promptly() -> None:
     assert "cannot reach the broker at 127.0.0.1:" in raised.value.message
     assert "connection refused" in raised.value.message
     assert time.monotonic() - began_at < TIMEOUT_S / 4
+
+
+def test_rules_share_their_stage_and_survive_its_kill(
+    nodes: KafkaCluster, client: KafkaClient, name: str, tmp_path: Path
+) -> None:
+    topics.create(client, name, 2, {})
+    specs = {
+        rule: StageSpec(name, (f"{name}.{rule}",), rule=RuleSpec(rule, when=when))
+        for rule, when in {"plain": "n > 5", "sql": "n + 1 > 6"}.items()
+    }
+    stage = stage_of_rules(tmp_path, nodes.plain, specs)
+    stage.env |= ClusterConnection.from_url(address := f"kafka://{nodes.plain}").environment()
+    states = list[str]()
+    for number, state in ((9, "firing"), (1, "resolved"), (9, "firing")):
+        stage.start()
+        try:
+            produce(address, name, [{"key": "a", "n": number}])
+            states.append(state)
+            for rule in specs:
+                wait_for(lambda rule=rule: [value["state"] for value in values(address, f"{name}.{rule}")] == states)
+        finally:
+            stage.end(signal.SIGKILL)

@@ -18,8 +18,7 @@ import psutil
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
 
-from headworks.host.rule_runs import RuleRuns
-from headworks.host.stage_workers import DIRECTORY_VARIABLE, RULES_VARIABLE, worker_of
+from headworks.host.stage_workers import DIRECTORY_VARIABLE, worker_of
 from headworks.model.alarms.rules import RuleSpec
 from headworks.model.stage.specs import StageSpec
 from headworks.streams.client.connect import connect
@@ -27,7 +26,7 @@ from support.broker_server import Running
 from support.ports import own_folder
 from support.power_cuts import Machine, machine
 from support.processes import alive
-from support.rule_lanes import launch_of
+from support.rule_lanes import stage_of_rules
 from support.sizes import FIRST_SEED, size
 from support.stages import StageProcess, consume, produce
 from support.tick_freezes import LANE_STEPS, TICK_STEPS, WORKER, Freezer, Step
@@ -58,24 +57,13 @@ tick_and_lane = pytest.mark.parametrize(
 )
 
 
-def stage_of_rules(folder: Path, broker: Running) -> StageProcess:
-    """The test takes the place of the system process."""
-    runs = RuleRuns(folder / "rules")
-    runs.path.mkdir()
-    for name, spec in RULES.items():
-        runs.add(f"main/alert-{name}#1", launch_of(name, spec))
-    stage = StageProcess(folder, broker.address, RULES["plain"], "rules")
-    stage.env[RULES_VARIABLE] = str(runs.path)
-    return stage
-
-
 class Line:
     """The stages in one worker, their input, and the results that this input must have."""
 
     def __init__(self, folder: Path, broker: Running, freezer: Freezer, specs: dict[str, StageSpec]) -> None:
         self.broker, self.freezer, self._specs = broker, freezer, specs
         if specs is RULES:
-            self._stages = [stage_of_rules(folder, broker)]
+            self._stages = [stage_of_rules(folder, broker.address, RULES)]
         else:
             self._stages = [StageProcess(folder, broker.address, spec, name) for name, spec in specs.items()]
         for stage in self._stages:

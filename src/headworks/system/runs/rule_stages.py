@@ -21,6 +21,7 @@ from headworks.errors import Error, Unavailable
 from headworks.host.boot_client import BootClient
 from headworks.host.clock import Clock
 from headworks.host.placeholder_shell import RUN_VARIABLES
+from headworks.host.process_log import log
 from headworks.host.rule_runs import PREFIX, RuleLaunch, RuleRuns, stages_directory
 from headworks.host.stage_workers import RULES_VARIABLE
 from headworks.model.actions import End
@@ -34,6 +35,7 @@ from headworks.system.loop.tasks import start_task
 from headworks.system.runs.hooks.interface import PendingRun
 from headworks.system.runs.spawn_request import SpawnRequest
 
+LOG_NAME, LOGGED_BYTES_MAX = "log", 4000
 STOP_GRACE_S = 10.0  # for a rule that is no longer in the configuration
 KILL_GRACE_S = 2.0  # for a rule that should be killed, which only its whole stage can be
 
@@ -205,7 +207,16 @@ class RuleStages:
         for run in sorted(stage.rules):
             self._connection.forward({**message, "run": run})
         if message["event"] == "ended":
+            if message.get("code") != 0:
+                _log_last_output(stage)
             self._forget(stage)
+
+
+def _log_last_output(stage: _Stage) -> None:
+    """Its own log is about to be deleted."""
+    with suppress(OSError):
+        if output := (stage.files.path.parent / LOG_NAME).read_bytes()[-LOGGED_BYTES_MAX:].decode(errors="replace"):
+            log(f"a stage of rules has failed; its last output was:\n{output.rstrip()}")
 
 
 def _name_of(stage_run: str) -> str:
@@ -222,6 +233,6 @@ def _request_of(stage: _Stage, first: PendingRun) -> SpawnRequest:
         "HEADWORKS_RUN": stage.run,
         "HEADWORKS_TOKEN": "",
     }
-    log = str(directory / "log")
+    output = str(directory / LOG_NAME)
     environment = first.request.env | own_variables
-    return replace(first.request, run=stage.run, dir=str(directory), env=environment, stdout=log, stderr=log)
+    return replace(first.request, run=stage.run, dir=str(directory), env=environment, stdout=output, stderr=output)
