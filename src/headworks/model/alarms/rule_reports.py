@@ -9,7 +9,7 @@ from headworks.model.alarms.rules import AlarmReport, KeysToRetire
 from headworks.model.stage.record_counts import RecordCounts
 from headworks.model.stage.specs import TargetState
 
-PATH = "/v1/self/stage/rules"
+PATH = "/v1/self/alarms/reports"
 BYTES_MAX = 64 << 20
 
 
