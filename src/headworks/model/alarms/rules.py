@@ -1,4 +1,4 @@
-"""Alert rules on data. Each runs as a stage that reports its alarms to the system process. Pure.
+"""Alert rules on data. Each is a unit that reports its alarms to the system process. Pure.
 
 Read next: `config/building/alert_rules.py`, `stage/alarms/alert_rule.py`.
 """
@@ -107,7 +107,7 @@ class Violation(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
 
 class RuleProgress(msgspec.Struct, frozen=True, array_like=True):
-    """One rule's part of the report that the rules of a topic share. `token` authenticates its run."""
+    """One rule's part of the report that the rules of 0.6.0 share. `token` authenticates its run."""
 
     token: str
     evaluated_s: float  # see `TargetState`
