@@ -23,6 +23,7 @@ from support.history import table_of
 BERLIN = ZoneInfo("Europe/Berlin")
 SHIFTS = (ShiftSpec("early", 360), ShiftSpec("late", 840), ShiftSpec("night", 1320))
 MINUTE, HOUR, DAY = 60_000, 3_600_000, 86_400_000
+EPOCH = 14 * DAY
 FOREVER = 0.0
 
 
@@ -88,9 +89,9 @@ def held_spans(readings, hold_ms, gaps):
 def reference_cells(spec, readings, periods, gaps):
     """For each period: the value, the covered milliseconds, and the guesses about a counter."""
     good = [reading for reading in readings if not math.isnan(reading[1])]
-    spans, steps = held_spans(readings, spec.hold_ms, gaps), []
+    spans, steps = held_spans(readings, spec.hold_ms, gaps), {}
     if spec.kind == "increase":
-        steps = counter_steps(good, spec.resets, spec.rollover, spec.max_rate, spec.hold_ms)
+        steps = steps_by_epoch(spec, good, range(periods[0].start, periods[-1].stop))
         if spec.hold_s:
             spans = [(start, end, 0) for (start, _), (end, _) in pairwise(good) if end - start <= spec.hold_ms]
     starts = [time for (_, before), (time, value) in pairwise(good) if value and not before]
@@ -109,7 +110,12 @@ def reference_cell(spec, period, *, good, spans, steps, starts, gaps):
     covered_ms = held_ms - sum(overlap(start, end, gap) for start, end in clipped for gap in gaps)
     inside = [value for time, value in good if first_ms <= time < stop_ms]
     if spec.kind == "increase":
-        shares, guesses = counter_shares(spec, steps, period)
+        shares, guesses = [], set()
+        for epoch, own_steps in steps.items():
+            if part := range(max(first_ms, epoch.start), min(stop_ms, epoch.stop)):
+                own_shares, own_guesses = counter_shares(spec, own_steps, part)
+                shares += own_shares
+                guesses |= own_guesses
         return sum(shares) if shares or held else None, covered_ms, guesses
     if not (held or inside):
         return None, covered_ms, set()
@@ -174,12 +180,22 @@ def is_far_above(rise, ms, value, pace, adjacent=None):
     return rise > pace[2] * max(step, rate * seconds(ms))
 
 
-def counter_steps(readings, resets, rollover, max_rate, hold_ms):
+def steps_by_epoch(spec, readings, span):
+    steps = {}
+    for start in range(span.start - span.start % EPOCH, span.stop, EPOCH):
+        first = max(0, sum(time < start - EPOCH for time, _ in readings) - 1)
+        steps[range(start, start + EPOCH)] = counter_steps(spec, readings[first:], start - 7 * DAY)
+    return steps
+
+
+def counter_steps(spec, readings, judged_from):
+    resets, rollover, max_rate, hold_ms = spec.resets, spec.rollover, spec.max_rate, spec.hold_ms
+
     def is_possible(rise, ms):
         return rise >= 0 and (max_rate is None or rise <= seconds(ms) * max_rate)
 
     def is_fast(rise):
-        return is_far_above(rise, t - t0, v0, pace)
+        return t >= judged_from and is_far_above(rise, t - t0, v0, pace)
 
     def is_leap(rise):
         return is_fast(rise) and is_far_above(rise, t - t0, v0, pace, adjacent)

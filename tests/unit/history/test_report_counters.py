@@ -8,7 +8,7 @@ import pytest
 from headworks.history.reports.counters import Counter
 from headworks.history.reports.summaries import Summaries
 from headworks.model.signals.counters import CounterLimits, Reading, advance, advance_resetting
-from support.reports import DAY, HOUR, MINUTE, cells_of, local, measure, objects, of_rows, report_of
+from support.reports import DAY, EPOCH, HOUR, MINUTE, cells_of, local, measure, objects, of_rows, report_of
 from support.sizes import slow_except
 
 START, QUARTER = local("2026-01-05"), 15 * MINUTE
@@ -61,6 +61,19 @@ def test_a_glitch_counts_once_and_marks_only_the_periods_that_it_can_affect(tmp_
     assert ["glitch" in row["notes"] for row in objects(result.cells)] == noted
     (total,) = objects(result.totals)
     assert total["increase"] == 40 and "glitch at" in total["notes"]
+
+
+@pytest.mark.parametrize("settings", [{}, RESETS])
+def test_a_glitch_across_the_boundary_of_an_epoch_counts_once(tmp_path, settings):
+    boundary = START - START % EPOCH + 2 * EPOCH
+    values = {hour: 0.0 if -30 < hour < 30 else 50_000.0 + 5 * hour for hour in range(-500, 100)}
+    rows = [{"key": "a", "time": boundary + hour * HOUR, "v": value} for hour, value in values.items()]
+    report = report_of(measure("increase", hold_s=7200, **settings))
+    whole = of_rows(rows, report, range(boundary - 3 * DAY, boundary + 3 * DAY), tmp_path)
+    (total,) = objects(whole.totals)
+    assert total["increase"] == 7 * 24 * 5 and total["notes"].startswith("glitch at")
+    for cell in objects(whole.cells):
+        assert objects(of_rows(rows, report, range(cell["time"], cell["until"]), tmp_path).cells) == [cell]
 
 
 def load(history, **series):

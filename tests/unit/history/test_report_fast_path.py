@@ -90,7 +90,8 @@ def test_the_fast_path_changes_nothing(tmp_path, monkeypatch, seed):
     def cells(path):
         def finish_with_pace(series):
             finish(series)
-            paces[path].add((series._measure, series._membership.key, series._counter.pace.usual(span.stop)))
+            _, latest = max(series._counters._counters.items(), default=(0, None))
+            paces[path].add((series._measure, series._membership.key, latest and latest.pace.usual(span.stop)))
 
         monkeypatch.setattr(CounterSeries, "finish", finish_with_pace)
         monkeypatch.setattr(Series, "_add_any", lambda self, run: (general.update([path]), add_any(self, run)))

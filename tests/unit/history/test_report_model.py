@@ -27,8 +27,6 @@ from support.sizes import slow_except
 from support.trends import summary_files
 
 ADDITIVE = ("increase", "integral", "time_in", "starts", "sum", "count")
-# A counter's guesses depend on each other for longer than `LOOKBACK_MS` there, so a short range can get another one.
-BEYOND_LOOKBACK = {9}
 COUNTERS = [{}, {"resets": True}, {"max_rate": 1.0}, {"rollover": 20_000.0}, {"resets": True, "max_rate": 1.0}]
 
 
@@ -49,7 +47,7 @@ def random_rows(chance, start_ms):
     return rows
 
 
-@pytest.mark.parametrize("seed", slow_except(range(24), 3))
+@pytest.mark.parametrize("seed", slow_except(range(24), 9))
 def test_cells_equal_the_reference(history, monkeypatch, seed):
     chance = random.Random(seed)
     first_ms = local(chance.choice(["2026-03-15", "2026-10-12"]))
@@ -76,8 +74,7 @@ def test_cells_equal_the_reference(history, monkeypatch, seed):
     for _ in range(3):
         start_ms = first_ms + chance.randrange(30 * DAY)
         part = cells(report, start_ms, start_ms + 1)
-        if seed not in BEYOND_LOOKBACK:
-            assert part == [row for row in whole if row["time"] <= start_ms < row["until"]]
+        assert part == [row for row in whole if row["time"] <= start_ms < row["until"]]
     assert_additive(whole, cells(replace(report, per="total", by=()), whole[0]["time"], whole[-1]["until"]))
     if seed % 4 == 0:  # a day in many parts
         for module, name in ((readings, "CHUNK_BYTES"), (external_sort, "RUN_BYTES")):

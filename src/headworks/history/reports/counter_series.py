@@ -1,4 +1,4 @@
-"""Books the increases of one counter to cells. Pure. Read first: `series.py` and `counters.py`."""
+"""Books the increases of one counter to cells. Pure. Read first: `series.py` and `epochs.py`."""
 
 import math
 from bisect import bisect_right
@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 from headworks.history.files.file_names import DAY_MS
 from headworks.history.reports.cells import Totals
 from headworks.history.reports.counters import EXCURSION_MS_MAX, Counter, Rise, Step
+from headworks.history.reports.epochs import EpochCounters, epoch_at
 from headworks.history.reports.lifetimes import COARSE_INTERVALS, is_coarse, lifetime_of
 from headworks.history.reports.measure_runs import Run, is_good
 from headworks.history.reports.periods import Grid
@@ -45,8 +46,12 @@ class CounterSeries(Series):
     ) -> None:
         super().__init__(measure, grid, membership, timeline)
         self._reread = reread
-        self._counter = Counter[_Arrival](measure, self._book_step, self._hold_ms_at, grid.start_ms - EXCURSION_MS_MAX)
-        self._next_ms: int | None = None  # the first good reading after the range
+        self._counters = EpochCounters(range(grid.start_ms, grid.end_ms), self._counter_of)
+
+    def _counter_of(self, epoch: range) -> Counter[_Arrival]:
+        grid = self._grid.within(epoch)
+        assert grid is not None
+        return Counter(self._measure, partial(self._book_step, grid), self._hold_ms_at, epoch.start - EXCURSION_MS_MAX)
 
     def _hold_ms_at(self, time_ms: int) -> int:
         return lifetime_of(self._measure, self._timeline.timing_at(time_ms)).hold_ms
@@ -66,30 +71,28 @@ class CounterSeries(Series):
             return
         assert run.first is not None and run.last is not None and run.inner is not None
         if not is_continued:
-            self._counter.finish()
+            self._counters.finish()
         valid_ms = sum(end_ms - start_ms for start_ms, end_ms in self._valid_parts(run))
         earlier_totals, was_polled = self._totals, self._is_polled
         follows_outage = valid_ms < run.first_ms - self._good_ms
         super()._add(run)
         arrival = _Arrival(earlier_totals if was_polled else self._totals, was_polled, follows_outage)
-        self._counter.add(Reading(run.first_ms, run.first), arrival)
+        self._counters.add(Reading(run.first_ms, run.first), arrival)
         if (run.last_ms, run.last) != (run.first_ms, run.first):
             rise = Rise(Reading(run.last_ms, run.last), Pace(run.inner, run.rate), partial(self._reread, run))
-            self._counter.add(rise, _Arrival(self._totals, self._is_polled))
-        if self._next_ms is None and run.first_ms >= self._grid.end_ms:
-            self._next_ms = run.first_ms
+            self._counters.add(rise, _Arrival(self._totals, self._is_polled))
 
     def _add_ordinary(self, runs: Sequence[Run], start: int, stretch: Stretch) -> int:
         """An ordinary run also rises at the usual pace, and the next one shows that it does not end with a spike."""
         first = runs[start]
         if first.first is None or not is_good(first) or first.first_ms - self._good_ms > stretch.gap_ms_max:
             return start
-        if self._counter.settle(Reading(first.first_ms, first.first)) != (self._good_ms, self._value):
+        if not self._counters.settle(Reading(first.first_ms, first.first)):
             return start
-        end = self._pass_ordinary(runs, start, stretch.until_ms)
+        end = self._pass_ordinary(runs, start, min(stretch.until_ms, epoch_at(self._good_ms).stop))
         if end > start:
             self._book_ordinary(runs[start:end], stretch.totals, stretch.slot)
-            self._counter.skip_to(Reading(self._good_ms, self._value))
+            self._counters.skip_to(Reading(self._good_ms, self._value))
             self._sparse_count = 0
         return end
 
@@ -98,7 +101,7 @@ class CounterSeries(Series):
 
         This and `_book_ordinary` are the inner loops of most reports, so they avoid calls.
         """
-        pace, labels, rate_max = self._counter.pace, self._labels, self._measure.max_rate or math.inf
+        counters, labels, rate_max = self._counters, self._labels, self._measure.max_rate or math.inf
         fine_ms_max = COARSE_INTERVALS * self._measure.peak_s * 1000 or self._grid.resolution.step_ms_max
         gap_ms_max = min(self._lifetime.hold_ms, fine_ms_max if self._is_polled or self._measure.peak_s else math.inf)
         good_ms, value, end = self._good_ms, self._value, start
@@ -112,9 +115,9 @@ class CounterSeries(Series):
                 break
             if run.first_ms >= day_end_ms:
                 if day_step:
-                    pace.add(good_ms, Pace(day_step, day_rate))
+                    counters.add_pace(good_ms, Pace(day_step, day_rate))
                 day_end_ms, day_step, day_rate = (run.first_ms // DAY_MS + 1) * DAY_MS, 0.0, 0.0
-                step_max = pace.ordinary_step_max(run.first_ms)
+                step_max = counters.ordinary_step_max(run.first_ms)
             step = first - value
             rate = step / (gap_ms / 1000 if gap_ms > _ELAPSED_MS_MIN else ELAPSED_S_MIN)
             if step > step_max or run.inner > step_max or rate >= rate_max:
@@ -126,7 +129,7 @@ class CounterSeries(Series):
             good_ms, value = run.last_ms, last
             end += 1
         if day_step:
-            pace.add(good_ms, Pace(day_step, day_rate))
+            counters.add_pace(good_ms, Pace(day_step, day_rate))
         return end
 
     def _book_ordinary(self, runs: Sequence[Any], totals: Totals, slot: int) -> None:
@@ -158,7 +161,7 @@ class CounterSeries(Series):
             else:
                 for part, length_ms in self._grid.parts(good_ms, last_ms):
                     self._book_held(totals, part, length_ms)
-                self._book_step(Step(good_ms, run.first_ms, step, "", _Arrival(totals, self._is_polled)))
+                self._book_step(self._grid, Step(good_ms, run.first_ms, step, "", _Arrival(totals, self._is_polled)))
                 slot = bisect_right(edges, last_ms) - 1
                 cell, edge = cell_of[slot], edges[slot + 1]
                 if rise:
@@ -178,7 +181,7 @@ class CounterSeries(Series):
 
     def finish(self) -> None:
         """In the period in progress, a reading that is not due yet is not missing."""
-        self._counter.finish()
+        self._counters.finish()
         grid = self._grid
         is_current = grid.end_ms == grid.now_ms and grid.now_ms - self._good_ms <= self._lifetime.hold_ms
         if is_current and self._is_polled and self._totals is not None:
@@ -190,13 +193,11 @@ class CounterSeries(Series):
 
     def needs(self, start_ms: int) -> bool:
         """The step across the end of the range needs the next reading, which may turn out to be a glitch."""
-        if self._next_ms is None:
-            return start_ms - self._good_ms <= MEMORY_MS
-        return start_ms - self._next_ms <= EXCURSION_MS_MAX
+        return start_ms - self._good_ms <= MEMORY_MS and self._counters.is_open()
 
-    def _book_step(self, step: Step[_Arrival]) -> None:
+    def _book_step(self, grid: Grid, step: Step[_Arrival]) -> None:
+        """Book the part of a step that lies in `grid`, which may be limited to an epoch."""
         start_ms, end_ms, increase, guess, (totals, is_polled, follows_outage), ignored_ms = step
-        grid = self._grid
         if totals is None or end_ms < grid.start_ms or start_ms >= grid.end_ms:
             return
         key = self._membership.key
@@ -207,7 +208,7 @@ class CounterSeries(Series):
             slot = grid.slot_at(booked_ms)
             cells = {grid.cell_of[slot]: increase} if slot is not None else {}
         else:
-            cells = self._shares(step, parts)
+            cells = self._shares(grid, step, parts)
         is_estimate = follows_outage and increase > 0 and self._spans_cells(start_ms, booked_ms)
         for cell, share in cells.items():
             totals.add(cell, share)
@@ -228,21 +229,21 @@ class CounterSeries(Series):
             if (slot := grid.slot_at(booked_ms)) is not None:  # so that a total counts it once
                 totals.note(grid.cell_of[slot], guess, key, end_ms)
 
-    def _shares(self, step: Step[_Arrival], parts: Sequence[tuple[int, int]]) -> dict[int, float]:
+    def _shares(self, grid: Grid, step: Step[_Arrival], parts: Sequence[tuple[int, int]]) -> dict[int, float]:
         """Divide an increase by time. Except for a peak, a whole number stays whole, and the shares add up to it."""
         start_ms, end_ms, increase, *_ = step
         length_ms = end_ms - start_ms
         if parts[0][1] == length_ms:
-            return {self._grid.cell_of[parts[0][0]]: increase}
+            return {grid.cell_of[parts[0][0]]: increase}
         shares: dict[int, float] = {}
-        elapsed_ms = max(0, self._grid.start_ms - start_ms)
+        elapsed_ms = max(0, grid.start_ms - start_ms)
         for slot, part_ms in parts:
             if increase.is_integer() and not self._measure.peak_s:
                 before, after = (int(increase) * ms // length_ms for ms in (elapsed_ms, elapsed_ms + part_ms))
                 share = float(after - before)
             else:
                 share = increase * part_ms / length_ms
-            cell = self._grid.cell_of[slot]
+            cell = grid.cell_of[slot]
             shares[cell] = shares.get(cell, 0.0) + share
             elapsed_ms += part_ms
         return shares

@@ -13,12 +13,11 @@ from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
 from headworks.history.files.file_names import DAY_MS
-from headworks.history.reports.pace import PACE_DAYS, RecentPace
+from headworks.history.reports.pace import RecentPace
 from headworks.model.history.reports import MeasureSpec
 from headworks.model.signals.counters import Pace, Reading, is_declared_reset, is_plausible, seconds_between
 
 EXCURSION_MS_MAX = 7 * DAY_MS
-LOOKBACK_MS = EXCURSION_MS_MAX + PACE_DAYS * DAY_MS  # in which all readings can affect a step
 DOUBT_FACTOR, RETURN_FACTOR = 2, 10  # of the largest step; a return after a declared fall is then noted, or cancels it
 VALUE_FACTOR = 10  # without any pace, a leap is this many times the counter's value
 EXCURSIONS_MAX = 32  # that can still be cancelled
@@ -102,6 +101,15 @@ class Counter[Owner]:
         self._decide(following)
         self._undecided = None
         return None if self._excursions else self._previous
+
+    def is_open_before(self, time_ms: int) -> bool:
+        """Whether a step that begins before this time has yet to be booked."""
+        start = self._excursions[0].before if self._excursions else self._previous
+        return start is None or start.time_ms < time_ms
+
+    def ordinary_step_max(self, time_ms: int) -> float:
+        """No step up to this size is a leap on this day."""
+        return self.pace.ordinary_step_max(time_ms) if time_ms >= self._judged_from_ms else math.inf
 
     def skip_to(self, reading: Reading) -> None:
         """After `settle`: the caller has booked the steps up to this reading, and added them to the `pace`."""

@@ -1,9 +1,9 @@
 """The recent pace of a counter, against which `counters.py` judges each step. Pure.
 
 It consists of the maxima of whole UTC days, so it does not depend on how the readings are divided into runs. It has
-every rise, even a doubtful one, because otherwise each verdict would depend on all earlier ones, and so on the range.
+every rise, even a doubtful one, so that it follows a lasting change.
 
-Instead, the busiest day is disregarded after two days with a rise, and the two busiest after four. If the largest steps
+The busiest day is disregarded after two days with a rise, and the two busiest after four. If the largest steps
 of three days are 5, 30000 and 6, the pace is 6, and a step above 60 is a leap. Before that, the counter is *new*, and
 a leap is 100 times its pace.
 """

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from functools import reduce
 
 from headworks.history.files.file_names import DAY_MS
-from headworks.history.reports.counters import LOOKBACK_MS
+from headworks.history.reports.epochs import LOOKBACK_MS_MAX, lookback_start_ms
 from headworks.history.reports.ledger import Ledger
 from headworks.history.reports.measure_runs import Run, is_good
 from headworks.history.reports.summaries import Summaries
@@ -17,7 +17,7 @@ from headworks.history.series.points import day_span
 from headworks.model.history.reports import ReportSpec
 from headworks.signals.timelines import MEMORY_MS
 
-CONTEXT_MS = MEMORY_MS + LOOKBACK_MS + 2 * DAY_MS  # beyond a range, in which a reading can affect it
+CONTEXT_MS = MEMORY_MS + LOOKBACK_MS_MAX + 2 * DAY_MS  # beyond a range, in which a reading can affect it
 _QUALITY, _VALUE, _RETAINED = ":quality", ":value", ":retained"  # no label has such a name
 _RunsByKey = dict[str, list[Run]]
 
@@ -28,7 +28,8 @@ class Scan:
     def __init__(self, report: ReportSpec, days: list[int], summaries: Summaries, ledger: Ledger) -> None:
         self._grids, self._summaries, self._ledger = ledger.grids, summaries, ledger
         start_ms, end_ms = min(grid.start_ms for grid in self._grids), max(grid.end_ms for grid in self._grids)
-        lookback_ms = LOOKBACK_MS if any(measure.kind == "increase" for measure in report.measures) else 0
+        has_counters = any(measure.kind == "increase" for measure in report.measures)
+        lookback_ms = start_ms - lookback_start_ms(start_ms) if has_counters else 0
         oldest = bisect_left(days, (start_ms - CONTEXT_MS) // DAY_MS)
         self._margin_ms = max(round(measure.interval_s * 1000) for measure in report.measures)
         first = bisect_left(days, (start_ms - max(self._margin_ms, lookback_ms)) // DAY_MS)
