@@ -19,6 +19,7 @@ from headworks.history.reports.tallies import History
 from headworks.model.history.reports import ReportSpec
 from headworks.model.specs import PlatformSpec
 from headworks.pipeline_tests.cases import Entry
+from headworks.signals.collection_topics import TopicGraph
 from headworks.signals.labels import topic_labels
 from headworks.streams.log.record_batch import Record
 
@@ -30,9 +31,10 @@ def report_result(platform: PlatformSpec, report: ReportSpec, records: Sequence[
         return Result(Table([], []), None, [])
     calendar = calendar_of(platform, report)
     labels = topic_labels(platform.units.values(), platform.topics.values(), report.topic)
+    windows = TopicGraph(platform.units.values(), shares_topics=True).windows(report.topic)
     with tempfile.TemporaryDirectory(prefix="hw-report-") as scratch:
         pq.write_table(Columns(pa.schema([])).table(records), path := Path(scratch, "records"))
-        history = History(StoredDays(None, [path], ANY_TIME), [], labels)
+        history = History(StoredDays(None, [path], ANY_TIME), [], labels, windows=windows)
         try:
             starts = calendar.starts(report.per, span)
             now_ms = until_ms or starts[-1]

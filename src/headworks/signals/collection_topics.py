@@ -1,7 +1,8 @@
 """Follows the records of a source through stages, because its outages affect every topic that they reach. Pure."""
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
 
 from headworks.model.signals.spans import DERIVATIONS, Derivation
 from headworks.model.specs import UnitSpec
@@ -10,6 +11,13 @@ from headworks.model.stage.specs import SHARED, StageSpec, is_topic, without_top
 _SHARED = f"{SHARED}:"
 _REDUCING = re.compile(r"\b(where|join|group|distinct|limit|union|json_each)\b", re.IGNORECASE)
 _THINNING = re.compile(r"\b(previous|last_output)\b|\bwhere\b.*\btime\b", re.IGNORECASE | re.DOTALL)
+
+
+class Windows(NamedTuple):
+    """The queries of the window stages upstream of a topic, and whether all its records stem from them."""
+
+    queries: Sequence[str] = ()
+    are_only_writers: bool = False
 
 
 class TopicGraph:
@@ -47,6 +55,17 @@ class TopicGraph:
                 targets = self._targets.get(name, ())
                 pending += [(target, _greater(derivation, step)) for target, step in targets if target != name]
         return reached
+
+    def windows(self, topic: str) -> Windows:
+        """Also those upstream of another window."""
+        queries, names = list[str](), [self.name_of(topic)]
+        for name in names:  # the list grows
+            for stage in self._writers.get(name, ()):
+                if stage.window_s:
+                    queries.append(stage.sql)
+                if (source := self.name_of(stage.source)) not in names:
+                    names.append(source)
+        return Windows(queries, bool(self.window_s(topic)))
 
     def window_s(self, topic: str) -> float | None:
         """The length of the windows from which a topic's records stem, or 0 if they stem from single readings.

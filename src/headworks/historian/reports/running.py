@@ -34,9 +34,11 @@ from headworks.history.topic_chunks import offset_ranges
 from headworks.history.topic_coverage import TopicCoverage
 from headworks.model.history.reports import ReportSpec
 from headworks.model.specs import PlatformSpec
+from headworks.nodes import topic_location
 from headworks.operations.applied_spec import applied_spec, report_named
 from headworks.operations.topics.as_read import TopicReader
 from headworks.operations.topics.connection import connected
+from headworks.signals.collection_topics import TopicGraph
 from headworks.signals.labels import topic_labels
 
 ATTEMPTS_MAX = 5
@@ -150,7 +152,8 @@ class _Attempt:
         labels = topic_labels(platform.units.values(), platform.topics.values(), report.topic)
         version = code_versions(), duckdb.__version__
         sources = self._journal.sources(collecting_sources(self._client, report.topic), report.topic)
-        history = History(days, self._gaps, labels, version, sources, self._expiry)
+        graph = TopicGraph(platform.units.values(), shares_topics=topic_location.read(self._client.home).role != "own")
+        history = History(days, self._gaps, labels, version, sources, self._expiry, graph.windows(report.topic))
         result = yield from compute(
             report,
             self._calendar,

@@ -12,6 +12,8 @@ summaries.py  finds the runs of a day, in the cache of trends if possible
 series.py     books the runs of one key, and the time between them, to the cells; `dated_series.py` by list row
 lifetimes.py  how long a reading counts for a measure
 counters.py   turns the runs of a counter into increases, which `counter_series.py` books
+epochs.py     the fixed periods in which its guesses are made, whatever the range
+windows.py    the measures that read the results of a window stage
 resolution.py whether readings are too far apart for the periods, shifts and bands
 pace.py       the recent pace of a counter
 cells.py      the totals of one group, with their coverage and notes

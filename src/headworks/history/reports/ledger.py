@@ -1,7 +1,7 @@
 """Connects the keys of a report with their groups, and limits its size."""
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 from functools import partial
 
@@ -36,7 +36,9 @@ class Ledger:
         expired_ms: int = 0,
         *,
         mixed: Mapping[str, Sequence[range]],
+        windowed: Collection[MeasureSpec],
     ) -> None:
+        self._windowed = windowed
         self._expired_ms, self._mixed = expired_ms, mixed
         self._mixed_totals = set[tuple[int, str, Group]]()  # the measures and groups in which such keys count
         self._measures, self._views, self.grouping, self._summaries = report.measures, views, grouping, summaries
@@ -135,7 +137,8 @@ class Ledger:
             if (grid := self.grids[number].within(period)) is None:
                 continue
             totals_for = partial(self._totals_for, number, name, labels, {})
-            membership = Membership(name, name in self.grouping.listed, totals_for, self._summaries.is_polled(name))
+            is_listed, is_polled = name in self.grouping.listed, self._summaries.is_polled(name)
+            membership = Membership(name, is_listed, totals_for, is_polled, is_windowed=measure in self._windowed)
             arguments = measure, grid, membership, self._summaries.timeline(measure, key)
             if measure.kind == "increase":
                 yield CounterSeries(*arguments, partial(self._summaries.readings_of, number))

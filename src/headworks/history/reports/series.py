@@ -40,6 +40,7 @@ class Membership(NamedTuple):
     is_listed: bool
     totals_for: Callable[[str | None], Totals | None]
     is_polled: bool = False
+    is_windowed: bool = False  # its readings are the results of a window stage
 
 
 class Stretch(NamedTuple):
@@ -65,6 +66,7 @@ class Series:
         self._value, self._is_latest = 0.0, False
         self._timing, self._lifetime = UNKNOWN, lifetime_of(measure, UNKNOWN)
         self._doubts = list[NoteKind]()
+        self._is_incomplete = False  # its value counts, but its time is missing
         self._expiry_ms = 0  # see `Run`
         self._spread_ms = self._sparse_count = 0
         self._expected_until_ms = NEVER_MS if membership.is_listed else -NEVER_MS
@@ -199,11 +201,16 @@ class Series:
         measure, self._timing = self._measure, self._timeline.timing_at(run.last_ms)
         self._lifetime = lifetime_of(measure, self._timing)
         self._spread_ms = spread_interval_ms(measure, self._timing)
+        self._is_incomplete = self._lacks_input(run)
         self._doubts = ["uncertain"] if run.doubt == "uncertain" else []
         if measure.follows_signal and self._timing.kind == "unknown" and not measure.counts_events:
             self._doubts.append("unknown")
         if not measure.interval_s and is_coarse(measure, self._timing.interval_s * 1000):
             self._doubts.append("coarse")
+
+    def _lacks_input(self, run: Run) -> bool:
+        """The result of a window does not show how much it lacks, so none of its time is covered."""
+        return self._membership.is_windowed and run.doubt == "uncertain"
 
     def _valid_parts(self, following: Run | None) -> list[tuple[int, int]]:
         """The periods after the last good reading that have a value."""
@@ -306,7 +313,8 @@ class Series:
         """Count time with a value, and return its cell."""
         cell = self._grid.cell_of[slot]
         totals.held_ms[cell] += length_ms
-        (totals.missing_ms if self._grid.is_gap[slot] else totals.covered_ms)[cell] += length_ms
+        is_missing = self._is_incomplete or self._grid.is_gap[slot]
+        (totals.missing_ms if is_missing else totals.covered_ms)[cell] += length_ms
         return cell
 
     def _miss(self, totals: Totals, start_ms: int, end_ms: int) -> None:
@@ -333,6 +341,13 @@ class IntervalSeries(Series):
     def _centred(self, run: Run) -> Run:
         offset_ms = centre_offset_ms(self._measure)
         return replace(run, first_ms=run.first_ms + offset_ms, last_ms=run.last_ms + offset_ms)
+
+    def _advance(self, time_ms: int, following: Run | None = None) -> None:
+        """The last half of an interval before a reading belongs to that reading."""
+        if following is not None and is_good(following) and self._lacks_input(following) != self._is_incomplete:
+            super()._advance(time_ms - round(self._measure.interval_s * 500), following)
+            self._is_incomplete = self._lacks_input(following)
+        super()._advance(time_ms, following)
 
     def _note_skipped(self, run: Run) -> None:
         """The coverage shows it."""

@@ -18,9 +18,11 @@ from headworks.history.reports.readings import KeyFilter, Readings, StoredDays
 from headworks.history.reports.scanning import Scan
 from headworks.history.reports.summaries import Summaries
 from headworks.history.reports.views import view_of
+from headworks.history.reports.windows import windowed_measures
 from headworks.model.cluster.origin import NODE_LABEL
 from headworks.model.history.reports import BAND, KEY, SHIFT, ReportSpec
 from headworks.model.signals.spans import CollectingSource
+from headworks.signals.collection_topics import Windows
 from headworks.signals.grouping import Group, Grouping
 from headworks.signals.labels import TopicLabels
 from headworks.signals.mixed_keys import mixed_periods
@@ -43,6 +45,7 @@ class History(NamedTuple):
     version: object = ""
     sources: Sequence[CollectingSource] = ()
     expiry: Expiry = Expiry()
+    windows: Windows = Windows()
 
 
 class Tally(NamedTuple):
@@ -81,7 +84,8 @@ def tally(
             identity=(history.version, zone, [replace(item, prices=()) for item in report.measures], selection),
             expired=history.expiry.states or (),
         )
-        ledger = Ledger(report, views, grouping, summaries, history.expiry.before_ms, mixed=_mixed(history, grouping))
+        mixed, windowed = _mixed(history, grouping), windowed_measures(readings.measured, history.windows)
+        ledger = Ledger(report, views, grouping, summaries, history.expiry.before_ms, mixed=mixed, windowed=windowed)
         for summary in summaries.of_states():
             ledger.resume(summary)
         yield from Scan(report, history.days.numbers, summaries, ledger).run()
