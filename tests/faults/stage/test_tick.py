@@ -40,7 +40,7 @@ class Line(SingleStage):
         return [value[field] for value in values(self.address, f"{self.target}.{name}")]
 
     def position(self, stage, partition=0):
-        return self.client.committed(stage.delivery._route.target_group)[self.source, partition].offset
+        return self.client.committed(stage.delivery._target.key)[self.source, partition].offset
 
 
 @pytest.fixture
