@@ -83,7 +83,7 @@ def deliveries_of(spec: StageSpec, number: int, stopping: threading.Event) -> li
     deliveries = list[Delivery]()
     for route in routes_of(spec, number, stopping):
         target = ClaimedTarget(route, target_of)
-        source = source_of(route)
+        source = source_of(route) if spec.rule is None else RuleSource(route)
         decoder = source if isinstance(source, LiveSource) else RecordDecoder(route)
         ends = Ends(source, target, _dead_letters_of(route), decoder)
         if not isinstance(source, LiveSource):  # which implements `every` itself
@@ -215,8 +215,6 @@ def wiring_of(spec: StageSpec) -> Wiring:
 
 def source_of(route: Route) -> Source:
     """Create the source of a route."""
-    if route.spec.rule is not None:
-        return RuleSource(route)
     if route.spec.is_idle:
         return IdleSource(route)
     return cast(Source, _construct(SOURCES[route.source.kind], route.source, route))

@@ -66,6 +66,7 @@ SLOW_S = 20.0  # a slower write shrinks the next ones, because Kafka aborts a tr
 FULL_RECORDS = 1000  # with such a backlog, a pause would not make the next write larger
 LOGGED_LETTERS_MAX = 10  # per batch
 UNMATCHED_MIN = 100  # records, before a join that has matched none is reported
+REOPEN = "reopen"  # the code of an error that is no problem, if the ends can be opened again
 EMPTY_BACKLOG = Backlog(0)
 log = logging.getLogger("headworks")
 
@@ -663,7 +664,7 @@ class Delivery:
             if self._releases is not None and self._is_resumed:
                 self._releases.tick()
             if not at_once and self._source.open() != list(self._positions):
-                raise Unavailable(f"the partitions of {self._source.name} have changed")
+                raise Unavailable(f"the partitions of {self._source.name} have changed", code=REOPEN)
 
     def _report(self, error: Error, failures: int) -> None:
         """Log an error unless it is a repeat, and update the backlog."""

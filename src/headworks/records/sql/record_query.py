@@ -19,9 +19,11 @@ Read next: `rows.py` for the input, `results.py` for the output.
 
 import re
 import sqlite3
+import threading
 import time
 from collections.abc import Callable, Collection, Sequence, Sized
 from contextlib import suppress
+from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
 from itertools import accumulate, chain, repeat
@@ -58,6 +60,7 @@ QUERY_S_MAX = 10.0  # for one record
 BATCH_RECORDS_MIN = 32  # smaller batches are faster record by record
 SKIPPED_BATCHES = 16  # after `apply_batch` has wasted its work
 _ORIGINAL = "headworks_original_%d"
+cancellation = ContextVar[threading.Event | None]("cancellation", default=None)  # once set, slow queries time out
 _STEPS = 100_000  # of SQLite's virtual machine, between two checks of the deadline
 
 
@@ -343,7 +346,9 @@ class RecordQuery:
     def _is_late(self) -> bool:
         """The timeout starts at the first call, so a quick query never reads the clock."""
         self._deadline = self._deadline or time.monotonic() + QUERY_S_MAX
-        return time.monotonic() > self._deadline and not self._database.in_transaction  # which loads a lookup
+        is_cancelled = (event := cancellation.get()) is not None and event.is_set()
+        is_over = is_cancelled or time.monotonic() > self._deadline
+        return is_over and not self._database.in_transaction  # which loads a lookup
 
 
 def _with_doubts(

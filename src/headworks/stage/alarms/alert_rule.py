@@ -83,6 +83,7 @@ from headworks.stage.alarms.violations import (
     FROM_HISTORY,
     UNCONFIRMED,
     UNREPORTED_PREFIX,
+    Previous,
     UnreportedViolations,
     alarm_of,
     begun_by,
@@ -454,6 +455,7 @@ class AlertRule:
             held = self._follow_clock(key, subject, subject.late, self.timers.now)
             result = self._apply_evaluated(key, record, verdict)
             return held + result if isinstance(result, list) else held
+        previous_ms = self._times.newest_ms(key)
         if has_verdict and not self._advance_time(key, subject, order_ms(record)):
             self._hold_late(key, subject or KeySubject(self.timers.now), record, verdict)
             return "late"
@@ -462,7 +464,7 @@ class AlertRule:
         subject = subject or KeySubject(self.timers.now)
         if has_verdict or not is_late(order_ms(record), self._times.newest_ms(key)):
             subject.causes = tuple(causes)
-        transitions = self._apply_current(key, subject, record, verdict)
+        transitions = self._apply_current(key, subject, record, verdict, previous_ms)
         if has_verdict and (key in self._latest or len(self._latest) < 2 * DETAILED_MAX):
             self._latest[key] = record
         return transitions
@@ -486,7 +488,7 @@ class AlertRule:
         subject.causes = tuple(self._measurements.decide(record, verdict, ())[1])
         if len(self._latest) < 2 * DETAILED_MAX:
             self._latest[key] = record
-        return self._apply_current(key, subject, record, verdict)
+        return self._apply_current(key, subject, record, verdict, 0)
 
     def _is_unconfirmed(self, record: Record) -> bool:
         if RETAINED in record.headers:
@@ -569,11 +571,14 @@ class AlertRule:
         self._put(key, subject)
         return transitions
 
-    def _apply_current(self, key: bytes, subject: KeySubject, record: Record, verdict: Verdict) -> list[Record]:
+    def _apply_current(
+        self, key: bytes, subject: KeySubject, record: Record, verdict: Verdict, previous_ms: int
+    ) -> list[Record]:
         now, time_ms = self.timers.now, order_ms(record)
         transitions = self._follow_hours(key, subject, self._event_time(record), is_record=True) if self._hours else []
         if now - subject.seen_at > self._slack_s:
             subject.seen_at = now
+        is_still_firing = verdict.violates and subject.is_firing
         if verdict.violates and subject.since_at is None and not subject.is_firing:
             subject.since_ms = time_ms
             subject.since_arrival_ms = arrival_ms_of(record) if self._spec.for_s else None
@@ -581,18 +586,14 @@ class AlertRule:
             subject.since_at = now
             subject.sample, subject.pending = self._onset(key, record)
             subject.raised_by = subject.causes
-        elif (
-            verdict.violates
-            and subject.is_firing
-            and self._measurements.is_superseded(subject.raised_by, subject.causes)
-        ):
+        elif is_still_firing and self._measurements.is_superseded(subject.raised_by, subject.causes):
             self._end_violation(subject, self._event_time(record), "superseded")
             subject.sample, subject.pending = self._onset(key, record)
             subject.raised_by = subject.causes
             self._begin_violation(key, subject, self._event_time(record))
         elif verdict.violates:
             note_peak(subject, record, self._measurements, is_confirmed=not self._is_unconfirmed(record))
-        held_ms = held_for_ms(subject, record, verdict, self._spec.for_s)
+        held_ms = held_for_ms(subject, record, verdict, self._spec.for_s, Previous(previous_ms, self.held.history))
         transitions += self._apply_verdict(key, subject, verdict, held_ms, self._event_time(record))
         self._put(key, subject)
         return transitions

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from headworks.errors import Unavailable
 from headworks.model.stage.positions import Position
 from headworks.records.frames import Frame
+from headworks.stage.delivery import REOPEN
 from headworks.stage.interface import Batch
 from headworks.stage.kafka.chain import Chain
 from headworks.stage.kafka.partition_merge import merge_of
@@ -49,7 +50,7 @@ class LaneReader(TopicSource):
     def _check_topic(self) -> None:
         self._check_at = time.monotonic() + CHECK_S
         if self.open() != list(self._positions):
-            raise Unavailable(f"the partitions of {self.name} have changed")
+            raise Unavailable(f"the partitions of {self.name} have changed", code=REOPEN)
 
     def _batch(self, partition: int, records: Sequence[Record], following: int) -> Batch:
         """Each rule selects the redriven dead letters that are meant for it."""

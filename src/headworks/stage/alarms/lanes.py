@@ -41,7 +41,7 @@ class Lanes:
             lane.woken.set()
 
     def attend(self) -> None:
-        """Set stuck rules aside, end the waiting rules that should stop, and start a lane for those that are due."""
+        """Set stuck rules aside, end the stuck and waiting rules that should stop, and start a lane for those due."""
         now = time.monotonic()
         with self.lock:
             self._was_active, self._is_active = self._is_active, False
@@ -49,6 +49,8 @@ class Lanes:
             for lane in self.lanes:
                 if lane.turn is not None and now - lane.turn.began_at > lane.turn.allowance_s + STUCK_S:
                     lane.set_aside()
+                    if lane.turn.run.stopping.is_set():
+                        lane.turn.run.delivery.cancelled.set()
             stopped = [run for run in self._waiting if run.stopping.is_set()]
             due = [run for run in self._waiting if run.retry_at <= now and not run.stopping.is_set()]
             if now < self._gathers_until:

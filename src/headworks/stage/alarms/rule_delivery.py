@@ -8,6 +8,7 @@ Read next: `alert_rule.py`, `lane.py`.
 """
 
 import dataclasses
+import threading
 import time
 from collections.abc import Mapping, Sequence
 from fnmatch import fnmatchcase
@@ -17,17 +18,19 @@ from typing import cast
 
 from msgspec.structs import replace
 
-from headworks.errors import Conflict, Error, Refused
+from headworks.errors import Conflict, Error, Refused, Unavailable
 from headworks.model.alarms.rules import Alarms
 from headworks.model.signals.current_values import RuleStart
 from headworks.model.stage.positions import Position
 from headworks.model.stage.record_counts import RecordCounts
 from headworks.records.frames import Frame
+from headworks.records.sql.record_query import cancellation
 from headworks.stage.alarms.alarm_reports import AlarmReports
 from headworks.stage.alarms.alert_rule import BATCH_RECORDS_MIN, AlertRule
 from headworks.stage.alarms.current_values import HISTORY_S, CurrentValues, TopicTail, current_values, fetch_rule_start
 from headworks.stage.alarms.device_history import DeviceHistory
 from headworks.stage.alarms.rule_source import RuleSource, Shared
+from headworks.stage.delivery import REOPEN
 from headworks.stage.interface import Batch, Ends
 from headworks.stage.kafka.partition_merge import PartitionMerge
 from headworks.stage.kafka.topics import OffsetPositions
@@ -79,6 +82,7 @@ class RuleDelivery(StatefulDelivery):
         self._topic_source = cast(RuleSource, ends.source)
         super().__init__(name, ends._replace(may_idle=False), rule, route=route, store=rule.store)
         self.may_share_commit = True
+        self.cancelled = threading.Event()  # ends a slow turn, which then has no effect
         self.is_in_turn = False
         self.commit: PreparedCommit | None = None
         self.reports = AlarmReports(rule)
@@ -116,6 +120,7 @@ class RuleDelivery(StatefulDelivery):
 
     def open(self) -> None:
         """Fence the rule's previous run, and load its position and state."""
+        cancellation.set(self.cancelled)
         self._open()
         self._topic_source.offered = dict(self._positions)
         self._busy_since = None  # while the other rules of its lane open
@@ -125,7 +130,8 @@ class RuleDelivery(StatefulDelivery):
         """Report an error, and drop whatever is not committed."""
         self._abandon_turn()
         self._busy_since = None
-        self._report(error, failures)
+        if error.code != REOPEN:
+            self._report(error, failures)
         self._close(will_retry=True)
 
     def _problem_of(self, error: Error) -> str:
@@ -330,7 +336,17 @@ class RuleDelivery(StatefulDelivery):
 
     # --- committing
 
+    def _check_cancelled(self) -> None:
+        """A cancelled query looks like a failed one, so its results must not be stored."""
+        if self.cancelled.is_set():
+            raise Unavailable("the rule was stopped during a slow query", code=REOPEN)
+
+    def _dead_letter(self, partition: int, failures: Sequence[tuple[Record, str]]) -> None:
+        self._check_cancelled()
+        super()._dead_letter(partition, failures)
+
     def _write_output(self, records: Sequence[Record], positions: Mapping[int, Position]) -> None:
+        self._check_cancelled()
         has_effects = bool(records or self._store.has_changes or self._dead_lettered)
         if has_effects:
             self._calm_until = 0.0

@@ -9,6 +9,7 @@ import time
 from collections.abc import Iterable
 from itertools import accumulate
 from math import inf
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -20,6 +21,7 @@ from headworks.model.signals.device_values import UNSET_BEFORE_MS
 from headworks.records.event_order import order_ms
 from headworks.signals.labels import label_candidates
 from headworks.stage.alarms.alarm_text import alarm_text, record_key_of, stored_name
+from headworks.stage.alarms.held_fields import History, Reading
 from headworks.stage.alarms.measurements import Measurement, Measurements
 from headworks.stage.alarms.subjects import UNTIMED, KeySubject, Unreported
 from headworks.stage.alarms.verdicts import Verdict
@@ -106,7 +108,21 @@ def note_peak(subject: KeySubject, record: Record, measurements: Measurements, *
             subject.pending = replace(subject.pending, headline=subject.pending.headline.removesuffix(UNCONFIRMED))
 
 
-def held_for_ms(subject: KeySubject, record: Record, verdict: Verdict, for_s: float) -> int:
+class Previous(NamedTuple):
+    """The time of the reading before the current one of its key, and the history that knows whether it was valid."""
+
+    time_ms: int
+    history: History | None
+
+    def lasts_until(self, subject: KeySubject, record: Record, for_s: float) -> bool:
+        """Whether it was still valid when `for` elapsed. An outage or its interval may have ended it."""
+        if self.history is None or subject.since_ms == UNTIMED:
+            return True
+        reading = Reading(b"", max(self.time_ms, subject.since_ms))
+        return self.history.is_valid(reading, Record(record.key, None, (), subject.since_ms + round(for_s * 1000)))
+
+
+def held_for_ms(subject: KeySubject, record: Record, verdict: Verdict, for_s: float, previous: Previous) -> int:
     """For how long the violation has lasted at a record. Marks a violation whose duration is a guess.
 
     With `for: 1m`, a violation and its recovery may arrive 5 ms apart, after a broker has queued them for 10 minutes.
@@ -115,7 +131,10 @@ def held_for_ms(subject: KeySubject, record: Record, verdict: Verdict, for_s: fl
     held_ms = 0 if subject.since_ms == UNTIMED else order_ms(record) - subject.since_ms
     if not held_ms and subject.since_at is not None and subject.since_arrival_ms:  # the clock may be frozen
         held_ms = (arrival_ms_of(record) or 0) - subject.since_arrival_ms
-    is_cut_short = subject.since_at is not None and verdict.violates == 0 and held_ms <= for_s * 1000
+    is_ending = subject.since_at is not None and verdict.violates == 0
+    if is_ending and for_s and held_ms > for_s * 1000 and not previous.lasts_until(subject, record, for_s):
+        return 0
+    is_cut_short = is_ending and held_ms <= for_s * 1000
     if is_cut_short and held_ms + subject.queued_ms > for_s * 1000:
         held_ms += subject.queued_ms
         subject.sample += UNKNOWN_DURATION

@@ -213,7 +213,8 @@ class TopicTarget:
         return {number: notes.parse(entry) for (_, number), entry in committed.items()}
 
     def _check_topic(self, count: int) -> None:
-        self._id, actual = ensure_topic(self._client, self._topic, count)
+        initial = count if self._spec is None else self._spec.partitions  # the platform may be creating it too
+        self._id, actual = ensure_topic(self._client, self._topic, initial)
         if not self._way.is_own and actual < count:
             message = f"cannot write to {self._topic}: it has {actual} partitions, but the source topic has {count}"
             raise Conflict(

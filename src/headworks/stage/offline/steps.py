@@ -120,7 +120,7 @@ class TransformStep:
 
 
 class RuleStep(TransformStep):
-    """An alert rule. Its transitions get the time of the runner's clock, if it has one."""
+    """An alert rule. Its transitions get the time of the runner's clock, or else that of their input."""
 
     def __init__(self, source: str, rule: AlertRule) -> None:
         super().__init__(source, rule, rule.store, None, bisects=True)
@@ -128,7 +128,8 @@ class RuleStep(TransformStep):
 
     def apply(self, partition: int, records: list[Record], now_ms: int | None) -> Processed:
         transitions, rejected = super().apply(partition, records, now_ms)
-        return Processed([record._replace(timestamp_ms=now_ms or 0) for record in transitions], rejected)
+        time_ms = now_ms or max((record.timestamp_ms for record in records), default=0)
+        return Processed([record._replace(timestamp_ms=time_ms) for record in transitions], rejected)
 
     def check_timers(self, now_ms: int) -> Processed:
         """Fire the timers that are due."""

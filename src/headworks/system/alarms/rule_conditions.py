@@ -1,6 +1,6 @@
 """Conditions for the alarms that alert rules report (`stage/alarms/alert_rule.py`)."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import product
 
@@ -25,7 +25,7 @@ from headworks.model.stage.specs import TargetState
 from headworks.model.state import State, Status
 from headworks.names import short
 from headworks.system.alarms.labels import LabelSource, alarm_labels, no_labels
-from headworks.system.alarms.rule_relations import successor_id
+from headworks.system.alarms.rule_relations import successor_ids
 from headworks.system.health.sources.stages import StageTargets
 lazy from headworks.migrations.queries import former_spellings
 
@@ -141,8 +141,8 @@ def _is_working(report: TargetState, monotonic: float) -> bool:
 def rule_resolution(state: State, targets: StageTargets, id: str, text: str) -> str:
     """Return why a rule's alert is resolved; empty until a restarted or stopped rule has reported."""
     name = id.split(":")[1]
-    if successor := successor_id(state, id):
-        return _rename_resolution(state, targets, id, successor)
+    if successors := successor_ids(state, id):
+        return _rename_resolution(state, targets, id, successors)
     if (unit := rule_unit(name)) not in state.instances:
         return f"rule {name} no longer runs on this node"
     if (alarms := _alarms(targets, unit)) is None:
@@ -152,15 +152,23 @@ def rule_resolution(state: State, targets: StageTargets, id: str, text: str) -> 
     return f"{'rule changed, state unknown' if is_dropped else outcome}: {text or id}"
 
 
-def _rename_resolution(state: State, targets: StageTargets, id: str, successor: str) -> str:
-    """The alert stays open until the new one has taken its place, or the rule has found that there is none."""
-    rule, key = split_alarm_id(successor)
-    alarms = _alarms(targets, rule_unit(rule))
-    if successor not in state.alerts and (
-        not alarms or alarms.is_starting or key in (item.key for item in alarms.listed)
-    ):
+def _rename_resolution(state: State, targets: StageTargets, id: str, successors: Sequence[str]) -> str:
+    """The alert stays open until a new one has taken its place, or the rules have found that there is none."""
+    name = split_alarm_id(id)[0]
+    awaited = [successor for successor in successors if successor not in state.alerts]
+    if any(_may_be_raised(targets, successor) for successor in awaited):
         return ""
-    return f"rule {split_alarm_id(id)[0]} was renamed to {rule}"
+    raised = [successor for successor in successors if successor in state.alerts]
+    if not raised and len(successors) > 1:
+        return f"rule {name} no longer runs on this node"
+    newest = max(raised, key=lambda successor: state.alerts[successor].raised_at, default=successors[0])
+    return f"rule {name} was renamed to {split_alarm_id(newest)[0]}"
+
+
+def _may_be_raised(targets: StageTargets, id: str) -> bool:
+    rule, key = split_alarm_id(id)
+    alarms = _alarms(targets, rule_unit(rule))
+    return not alarms or alarms.is_starting or key in (item.key for item in alarms.listed)
 
 
 def _alarms(targets: StageTargets, instance: str) -> Alarms | None:

@@ -5,6 +5,7 @@ Read next: `core/alarms/alerts.py` for the first, and `core/alarms/notification_
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
+from fnmatch import fnmatchcase
 
 from msgspec.structs import replace
 
@@ -94,17 +95,24 @@ def former_alarms(state: State, episodes: Iterable[Episode], topic: str) -> dict
     }
 
 
-def successor_id(state: State, id: str) -> str:
-    """The ID that the alarm of a removed rule has under the rule's new name; empty if it has none."""
-    name = split_alarm_id(id)[0]
+def successor_ids(state: State, id: str) -> list[str]:
+    """The IDs that the alarm of a removed rule can have under a new name: in the equal rules that watch its key."""
+    name, key = split_alarm_id(id)
     if (alert := state.alerts.get(id)) is None or state.unit(rule_unit(name)) is not None:
-        return ""
-    for unit, topic, rule in _rules(state.spec):
-        if unit in state.instances and rule.basis(topic) == alert.problem.basis:
-            return f"{RULE}:{rule.name}{id.removeprefix(f'{RULE}:{name}')}"
-    return ""
+        return []
+    return [
+        f"{RULE}:{rule.name}{id.removeprefix(f'{RULE}:{name}')}"
+        for unit, topic, rule in _rules(state.spec)
+        if unit in state.instances and _may_watch(rule, key) and rule.basis(topic) == alert.problem.basis
+    ]
+
+
+def _may_watch(rule: RuleSpec, subject: str) -> bool:
+    """With `by`, and for the whole topic, the subject is no key."""
+    return bool(rule.by) or not subject or fnmatchcase(subject, rule.key or "*")
 
 
 def predecessors(state: State) -> dict[str, Alert]:
     """The acknowledged alerts of renamed rules, by their new IDs."""
-    return {successor_id(state, id): alert for id, alert in former_alerts(state).items() if alert.taken_by}
+    acknowledged = {id: alert for id, alert in former_alerts(state).items() if alert.taken_by}
+    return {successor: alert for id, alert in acknowledged.items() for successor in successor_ids(state, id)}

@@ -142,7 +142,7 @@ class RuleStages:
     # --- ending
 
     def stop(self, effect: End) -> None:
-        """Ask a rule to stop. A thread cannot be killed, so one that does not stop in time takes its stage with it."""
+        """Ask a rule to stop. Its stage interrupts a slow query, so the stage is killed only if it is stuck itself."""
         stage = self._by_rule[effect.run]
         with suppress(OSError):
             stage.files.request_stop(effect.run)

@@ -248,3 +248,11 @@ def test_hold_fields_is_accepted_and_has_no_effect(tmp_path):
         return loaded_from(tmp_path, text).spec.units["main/alert-r"]
 
     assert rule_with("hold_fields: true") == rule_with("")
+
+
+@pytest.mark.parametrize(("collected_until_s", "expected"), [(5, []), (35, ["firing", "resolved"])])
+def test_an_outage_does_not_complete_the_duration_of_a_violation_that_has_ended(collected_until_s, expected):
+    rule = Rule("celsius > 8", for_s=30)
+    spans = [(1000 * (START_S + start), 1000 * (START_S + end)) for start, end in ((-9, collected_until_s), (39, 50))]
+    rule.rule.held.history = DeviceHistory(lambda: [source(*spans)], lambda: None)
+    assert rule.apply([rule.record(WARM), rule.record(WARM, age_s=-4), rule.record(COLD, age_s=-40)]) == expected

@@ -220,6 +220,8 @@ def test_rules_notice_a_new_partition_and_read_it(stage):
     by_key, by_field = stage.rule("key"), stage.rule("field", by="n")
     stage.settle(by_key, by_field)
     stage.client.add_partitions("in", 2)
+    stage.step()
+    assert not (by_key.delivery.progress.problem or stage.lane_of(by_key))
     stage.send(8, key=b"a", partition=0)
     stage.send(9, key=b"b", partition=1)
     stage.step_until(lambda: len(stage.results("key")) == len(stage.results("field")) == 2)
@@ -259,3 +261,22 @@ def test_a_redriven_dead_letter_reaches_only_its_own_rule(stage):
     stage.client.producer().append("in", [redriven(letter, "in", "main.alert-own.to.alerts.own")])
     stage.step()
     assert (stage.results("own"), stage.results("other")) == (["firing"], [])
+
+
+def test_a_stop_interrupts_a_slow_query_and_keeps_its_record(stage, monkeypatch):
+    endless = "(with recursive c(i) as (select 1 union all select i + 1 from c where n = 7) select count(*) from c) > 1"
+    stage.settle(slow := stage.rule("slow", endless), other := stage.rule("other"))
+    monkeypatch.setattr("headworks.records.sql.record_query.QUERY_S_MAX", 10 * TIMEOUT_S)
+    shared = stage.lane_of(slow)
+    stage.send(7)
+    (thread := threading.Thread(target=shared.step)).start()
+    wait_for(lambda: shared.turn and shared.turn.run is slow)
+    slow.stopping.set()
+    with monkeypatch.context() as patch:
+        patch.setattr(lanes, "STUCK_S", -2 * lane.TURN_S_MAX)
+        stage.attend()
+    thread.join(TIMEOUT_S)
+    stage.step_until(lambda: other.delivery.counts.received)
+    assert (slow.exit_status, slow.delivery.progress.dead, stage.position("slow")) == (0, 0, 0)
+    stage.settle(stage.rule("slow"))
+    assert stage.results("slow") == stage.results("other") == ["firing"]

@@ -17,8 +17,8 @@ from headworks.model.health.conditions import Condition
 from headworks.model.signals.devices import DeviceGroup
 from headworks.model.stage.specs import TargetState
 from headworks.model.state import State
-from headworks.system.alarms.rule_conditions import label_conditions
-from headworks.system.alarms.rule_relations import with_rule_relations
+from headworks.system.alarms.rule_conditions import label_conditions, rule_resolution
+from headworks.system.alarms.rule_relations import predecessors, with_rule_relations
 from support.config import loaded_from
 
 CONFIGURATION = """
@@ -109,3 +109,15 @@ def test_a_hung_broker_raises_one_alert(state: State) -> None:
     stalled = [Condition(id, "text") for id in ("stage-warning:main/in", "stage-delay:main/clean")]
     assert consequences(state, stalled) == set()
     assert consequences(state, [Condition("hung:broker", "text"), *stalled]) == {item.id for item in stalled}
+
+
+def test_a_renamed_rule_is_found_among_equal_rules_by_its_key(tmp_path: Path) -> None:
+    rules = "".join(f"    {name}: {{topic: raw, key: {name[0]}, when: door > 0}}\n" for name in ("a", "b2"))
+    spec = loaded_from(tmp_path, f"platform: plant\ntopics: {{raw: {{}}}}\nalerts:\n  rules:\n{rules}").spec
+    basis = spec.units["main/alert-a"].stage.rule.basis("raw")
+    alerts = {id: Alert(Problem(id, "text", basis=basis), 0, 0, 0, taken_by="ada") for id in ("rule:b:b", "rule:c:c")}
+    state = State(spec=spec, instances=dict.fromkeys(spec.units), alerts=alerts)
+    targets = {name: [TargetState("alerts", alarms=Alarms([]))] for name in spec.units}
+    assert predecessors(state) == {"rule:b2:b": alerts["rule:b:b"]}
+    resolutions = [rule_resolution(state, targets, id, "") for id in alerts]
+    assert resolutions == ["rule b was renamed to b2", "rule c no longer runs on this node"]
