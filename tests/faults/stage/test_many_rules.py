@@ -9,7 +9,6 @@ from urllib.request import urlopen
 import psutil
 import pytest
 
-from headworks.client import Client
 from headworks.home import Layout
 from headworks.host.stage_workers import worker_of
 from headworks.signals.table import SNAPSHOT_NAME
@@ -18,6 +17,7 @@ from headworks.streams.address import bootstrap_of
 from headworks.streams.client.connect import connect
 from headworks.streams.client.interface import END, KafkaClient
 from support.cli import Site, site
+from support.platform import Platform
 from support.ports import free_port
 from support.sizes import size
 from support.waiting import TIMEOUT_S, wait_for
@@ -73,8 +73,15 @@ def process_of_rules(here: Site) -> psutil.Process:
     return psutil.Process(worker_of(pid) or pid)
 
 
-def open_alarms(here: Site) -> int:
-    return sum(condition["kind"] == "rule" for condition in Client(here.home).platform()["conditions"])
+def await_alerts(here: Site) -> None:
+    """Each rule has one open alert."""
+    expected = {f"rule:r{number}:{planted(number)[0]}" for number in range(RULES)}
+
+    def are_open() -> bool:
+        time.sleep(RULES / 1000)  # the response grows with them
+        return expected <= {alert["about"] for alert in Platform(here.home).get("/v1/alerts")["alerts"]}
+
+    wait_for(are_open, "the alerts", timeout_s=PATIENCE_S)
 
 
 def files_with_signals(home: Path, since: float) -> set[str]:
@@ -102,7 +109,7 @@ def test_each_alarm_is_raised_and_ended_once_across_kills() -> None:
         first, began_at = process_of_rules(here), time.time()
         poll(port, is_violating=True)
         assert_transitions(here, states := ["firing"])
-        wait_for(lambda: open_alarms(here) == RULES, "the conditions", timeout_s=PATIENCE_S)
+        await_alerts(here)
         assert process_of_rules(here) == first
         wait_for(lambda: first.num_threads() <= THREADS_MAX, "one lane", timeout_s=PATIENCE_S)
         own_files = (f"{Layout.TOPICS}/raw-0/", Layout.REDO_LOG, Layout.STAGE_WORKERS)
@@ -115,4 +122,4 @@ def test_each_alarm_is_raised_and_ended_once_across_kills() -> None:
             poll(port, is_violating=True)
             states += ["resolved", "firing"]
             assert_transitions(here, states)
-        wait_for(lambda: open_alarms(here) == RULES, "the conditions", timeout_s=PATIENCE_S)
+        await_alerts(here)

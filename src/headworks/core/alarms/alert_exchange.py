@@ -12,7 +12,7 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from headworks.core.alarms.alerts import ALERTS_MAX, GROUPED_MAX
+from headworks.core.alarms.alerts import OPEN_MAX
 from headworks.core.alarms.controls import unknown_part
 from headworks.core.alarms.notifications import SKEW_S
 from headworks.errors import Refused
@@ -55,8 +55,8 @@ class AlertExchange(Struct, frozen=True):
     silences: tuple[Silence, ...] = ()
     retirements: tuple[Retirement, ...] = ()
     acknowledgements: tuple[AlertAcknowledged, ...] = ()
-    flood: Annotated[tuple[FloodEntry, ...], Meta(max_length=ALERTS_MAX + GROUPED_MAX)] = ()
-    alerts: Annotated[tuple[dict[str, Any], ...], Meta(max_length=2 * (ALERTS_MAX + GROUPED_MAX))] = ()
+    flood: Annotated[tuple[FloodEntry, ...], Meta(max_length=OPEN_MAX)] = ()
+    alerts: Annotated[tuple[dict[str, Any], ...], Meta(max_length=2 * OPEN_MAX)] = ()
     alerts_digest: Annotated[str, Meta(max_length=100)] = ""
     schema: str = "hw.alerts.exchange/1"
 

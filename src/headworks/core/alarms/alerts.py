@@ -26,15 +26,18 @@ from headworks.core.draft import Draft, record_event
 from headworks.foundation.durations import span
 from headworks.model.alarms.alerts import Alert, AlertAcknowledged, AlertChange, AlertsSeen, Problem
 from headworks.model.alarms.controls import SilenceIndex
-from headworks.model.alarms.rules import ALARMS_MAX, DETAILED_MAX
+from headworks.model.alarms.rules import ALARMS_MAX, DETAILED_MAX, RULE
 from headworks.model.keys import ALERTS_KEY
 from headworks.model.specs import AlertSettings
 from headworks.model.state import Now
 from headworks.names import split_node
 
-ALERTS_MAX = 1000  # open alerts; further problems appear only in `hw status`
 RETOLD_S = 15.0  # in which the message about a violation that has ended is queued, also after a restart
-GROUPED_MAX = 5000  # counted separately, so that a flood cannot displace other alerts
+# The limits of open alerts. They are separate, so that neither alarms nor their floods can displace other alerts.
+ALERTS_MAX, OF_RULES_MAX, GROUPED_MAX = 1000, 5000, 5000
+OPEN_MAX = ALERTS_MAX + OF_RULES_MAX + GROUPED_MAX
+OVERFLOW = "alerts:limit"  # the ID of the condition, and of its alert, which has no limit
+_LIMITS = {"own": ALERTS_MAX, "copied": ALERTS_MAX, "rule": OF_RULES_MAX, "grouped": GROUPED_MAX, OVERFLOW: 1}
 
 
 class Memory(Struct):
@@ -132,15 +135,14 @@ def _due_alerts(
 ) -> dict[str, Alert]:
     """Note the problems in `memory`, and return new alerts for those that have lasted long enough."""
     raised = dict[str, Alert]()
-    counts = Counter(_quota(alert.problem) for alert in alerts.values() if not alert.problem.is_standby)
+    counts = _quota_counts(alerts)
     memory.final.clear()
     for problem in problems:
         if problem.final:
             memory.final.add(problem.about)
         memory.well.pop(problem.about, None)
         age_s = now.steady - memory.wrong.setdefault(problem.about, now.steady)
-        is_grouped = bool(problem.group)
-        has_room = counts[_quota(problem)] < (GROUPED_MAX if is_grouped else ALERTS_MAX)
+        has_room = counts[_quota(problem)] < _LIMITS[_quota(problem)]
         is_due = problem.period is not None or age_s >= _wait_s(problem.about, memory, settings)
         if problem.about not in alerts and has_room and is_due:
             since_at = min(_start_of(problem) or now.wall - age_s, now.wall)
@@ -158,7 +160,24 @@ def _start_of(problem: Problem) -> float | None:
 
 def _quota(problem: Problem) -> str:
     """The limit that a problem counts towards. The alerts of other nodes must not displace those of this one."""
-    return "grouped" if problem.group else "copied" if split_node(problem.about)[1] else "own"
+    if problem.group:
+        return "grouped"
+    if split_node(problem.about)[1]:
+        return "copied"
+    if problem.about == OVERFLOW:
+        return OVERFLOW
+    return "rule" if problem.about.startswith(f"{RULE}:") else "own"
+
+
+def _quota_counts(alerts: Mapping[str, Alert]) -> Counter[str]:
+    return Counter(_quota(alert.problem) for alert in alerts.values() if not alert.problem.is_standby)
+
+
+def is_overflowing(alerts: Mapping[str, Alert], problems: Iterable[Problem]) -> bool:
+    """Whether a limit keeps a problem from raising its alert. A flood does not count, because it has one for all."""
+    counts = _quota_counts(alerts)
+    waiting = {_quota(problem) for problem in problems if problem.about not in alerts and not problem.group}
+    return any(counts[quota] >= _LIMITS[quota] for quota in waiting)
 
 
 def _change(

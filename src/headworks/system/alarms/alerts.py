@@ -13,7 +13,16 @@ from math import inf
 from msgspec.structs import replace
 
 from headworks.config.known_secrets import KnownSecrets
-from headworks.core.alarms.alerts import Findings, Memory, held_back, judge, next_check_s, reopened
+from headworks.core.alarms.alerts import (
+    OVERFLOW,
+    Findings,
+    Memory,
+    held_back,
+    is_overflowing,
+    judge,
+    next_check_s,
+    reopened,
+)
 from headworks.core.alarms.consequences import consequences
 from headworks.core.alarms.controls import next_change_s
 from headworks.core.alarms.episode_log import EpisodeLog
@@ -45,6 +54,13 @@ from headworks.system.health.survey import ConditionSurvey
 DEBOUNCE_S = 1.0  # changes within this time are examined together
 URGENT_DEBOUNCE_S = 0.02  # the same after a permanent failure
 BUSY_FRACTION = 0.1  # of the event loop's time, at most
+_OVERFLOW = Condition(
+    OVERFLOW,
+    "too many alerts are open, so further problems send no messages",
+    "resolve their common cause, or stop the rules that fire without need",
+    "hw status",
+    final=True,
+)
 
 
 class AlertWatch:
@@ -185,6 +201,7 @@ class AlertWatch:
         findings = Findings(problems.values(), resolved, active, expired, replaced)
         ended_at = self._judge(alerts, findings, now)
         alerts = self._observed_alerts()
+        self._controller.conditions.set(OVERFLOW, [_OVERFLOW] if is_overflowing(alerts, problems.values()) else [])
         self.episodes.recording.record_silences(alerts.values(), active, expired, now.wall)
         self.episodes.changed()
         self._release_rules(state)

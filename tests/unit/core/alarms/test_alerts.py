@@ -2,7 +2,16 @@
 
 from collections.abc import Iterable
 
-from headworks.core.alarms.alerts import ALERTS_MAX, Findings, Memory, judge, next_check_s
+from headworks.core.alarms.alerts import (
+    ALERTS_MAX,
+    OF_RULES_MAX,
+    OVERFLOW,
+    Findings,
+    Memory,
+    is_overflowing,
+    judge,
+    next_check_s,
+)
 from headworks.core.turn import step
 from headworks.model import codec
 from headworks.model.alarms.alerts import AlertAcknowledged, Problem
@@ -119,6 +128,17 @@ def test_reminders_can_be_switched_off_and_a_flood_has_a_limit() -> None:
     assert len(watched.look(*many, settings=silent)) == ALERTS_MAX
     watched.wait(100_000)
     assert watched.look(*many, settings=silent) == []
+
+
+def test_alarms_have_a_limit_of_their_own_and_reaching_one_raises_an_alert() -> None:
+    units = [Problem(f"main/unit-{number}", "it failed") for number in range(ALERTS_MAX)]
+    alarms = [Problem(f"rule:r{number}:a", "hot") for number in range(OF_RULES_MAX)]
+    problems, settings = [*alarms, *units, Problem(OVERFLOW, "too many")], AlertSettings(after_s=0.0)
+    seen = judge({}, Findings(problems, {}), Memory(), settings, Now(wall=0.0, steady=0.0))
+    alerts = {alert.problem.about: alert for alert in seen.raised}
+    assert len(alerts) == len(problems) and not is_overflowing(alerts, problems)
+    for further in ("rule:further:a", "main/further"):
+        assert is_overflowing(alerts, [*problems, Problem(further, "text")])
 
 
 def test_a_failure_without_retry_alerts_immediately_and_once() -> None:
