@@ -26,12 +26,12 @@ RULES, KILLS = size("MANY_RULES", 200), size("MANY_RULES_KILLS", 2)
 DEVICES, FIELDS = 300, 200
 PATIENCE_S = TIMEOUT_S + RULES / 2
 THREADS_MAX = 10
-UNWATCHED = f"f{FIELDS - 1}".encode()
+UNWATCHED = f"level{FIELDS - 1}".encode()
 
 
 def planted(number: int) -> tuple[str, str]:
     """The device and the field on which a rule fires."""
-    return f"d{number % DEVICES}", f"f{number % (FIELDS - 1)}"
+    return f"d{number % DEVICES}", f"level{number % (FIELDS - 1)}"
 
 
 def rule(number: int) -> dict[str, str]:
@@ -43,7 +43,7 @@ def rule(number: int) -> dict[str, str]:
 
 
 def poll(port: int, *, is_violating: bool) -> None:
-    readings = {f"d{n}": {"id": f"d{n}"} | {f"f{field}": 1 for field in range(FIELDS)} for n in range(DEVICES)}
+    readings = {f"d{n}": {"id": f"d{n}"} | {f"level{field}": 1 for field in range(FIELDS)} for n in range(DEVICES)}
     for number in range(RULES) if is_violating else ():
         device, field = planted(number)
         readings[device][field] = 101 + number
