@@ -52,8 +52,8 @@ def test_a_rule_is_edited_stopped_and_inspected_without_the_others():
         wait_for(lambda: alarms(here) == {"rule:hot:b"}, "the record that arrived meanwhile")
         assert runs(here) == before | {"alert-hot": "main/alert-hot#3"}
         assert here.units()["alert-hot"]["pid"] == stage
-        here.hw("stage", "replay", "alert-hot", "--yes").good()
-        wait_for(lambda: here.hw("topic", "tail", "alerts.hot", "--raw").out.count('"b"') == 2, "the replayed alarm")
+        assert "would repeat its alarms" in here.hw("stage", "replay", "alert-hot", "--yes").err
+        here.hw("stage", "replay", "alert-hot", "--from", "latest", "--yes").good()
         here.hw("stop", "alert-far").good()
         wait_for(lambda: not alive(units["alert-far"]["pid"]), "the end of a stage without rules")
         wait_for(lambda: len(list(stages_directory(here.home).iterdir())) == 1, "the removal of its files")

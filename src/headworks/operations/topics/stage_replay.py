@@ -56,6 +56,9 @@ def move_positions(
     if not SOURCES[parse_address(spec.source).kind].replayable:
         hint = "replay a stage that reads its topic instead"
         raise Refused(f"cannot replay {name}: its source cannot be read again", hint=hint)
+    if spec.rule is not None and start != LATEST:
+        hint = f"evaluate past records with `hw stage try {name}`, or skip a backlog with `--from latest`"
+        raise Refused(f"cannot replay {name}: a rule would repeat its alarms and their messages", hint=hint)
     in_topic = None
     if parse_address(spec.source).in_kafka and start != STORED:
         in_topic = parse_position(start, PlatformZone(platform.zone))

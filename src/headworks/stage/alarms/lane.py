@@ -5,7 +5,7 @@
 Normally all rules of a topic are in one lane. Rules that are new, edited or retrying open and catch up in another, and
 then join it. A slow rule keeps its lane, and the others move to a new one. A failing rule leaves until its next retry.
 
-Each rule has its own offsets and transactional ID within the commit, so it can be stopped, rewound or moved by itself.
+Each rule has its own offsets and transactional ID within the commit, so it can be stopped or moved by itself.
 
 Read next: `lanes.py`, which has them all, and `rule_delivery.py`.
 """

@@ -18,7 +18,7 @@ from headworks.connector_api.claims import digest
 from headworks.model.alarms.alerts import Occurrence
 from headworks.model.alarms.rules import VIOLATIONS_MAX, Alarm, RuleSpec, Violation
 from headworks.model.signals.device_values import UNSET_BEFORE_MS
-from headworks.records.event_order import order_ms
+from headworks.records.event_order import order_ms, queued_ms
 from headworks.signals.labels import label_candidates
 from headworks.stage.alarms.alarm_text import alarm_text, record_key_of, stored_name
 from headworks.stage.alarms.held_fields import History, Reading
@@ -126,7 +126,7 @@ def held_for_ms(subject: KeySubject, record: Record, verdict: Verdict, for_s: fl
     """For how long the violation has lasted at a record. Marks a violation whose duration is a guess.
 
     With `for: 1m`, a violation and its recovery may arrive 5 ms apart, after a broker has queued them for 10 minutes.
-    The violation could have lasted all that time, so it counts.
+    The violation could have lasted all that time, so it counts. So does one whose recovery alone was queued.
     """
     held_ms = 0 if subject.since_ms == UNTIMED else order_ms(record) - subject.since_ms
     if not held_ms and subject.since_at is not None and subject.since_arrival_ms:  # the clock may be frozen
@@ -134,8 +134,9 @@ def held_for_ms(subject: KeySubject, record: Record, verdict: Verdict, for_s: fl
     is_ending = subject.since_at is not None and verdict.violates == 0
     if is_ending and for_s and held_ms > for_s * 1000 and not previous.lasts_until(subject, record, for_s):
         return 0
-    is_cut_short = is_ending and held_ms <= for_s * 1000
-    if is_cut_short and held_ms + subject.queued_ms > for_s * 1000:
+    is_cut_short = is_ending and held_ms <= for_s * 1000 < held_ms + subject.queued_ms
+    has_ended_in_queue = is_ending and for_s and held_ms - queued_ms(record) <= for_s * 1000 < held_ms
+    if is_cut_short or has_ended_in_queue:
         held_ms += subject.queued_ms
         subject.sample += UNKNOWN_DURATION
         if subject.pending and subject.pending.headline:

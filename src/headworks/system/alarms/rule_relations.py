@@ -113,6 +113,20 @@ def _may_watch(rule: RuleSpec, subject: str) -> bool:
 
 
 def predecessors(state: State) -> dict[str, Alert]:
-    """The acknowledged alerts of renamed rules, by their new IDs."""
-    acknowledged = {id: alert for id, alert in former_alerts(state).items() if alert.taken_by}
-    return {successor: alert for id, alert in acknowledged.items() for successor in successor_ids(state, id)}
+    """The acknowledged alerts of renamed rules, by their new IDs.
+
+    An acknowledgement holds back a message, so it does not pass to a rule of another severity, nor to one that could as
+    well continue an alert that nobody has acknowledged.
+    """
+    candidates = defaultdict[str, list[Alert]](list)
+    for id, alert in former_alerts(state).items():
+        for successor in successor_ids(state, id):
+            candidates[successor].append(alert)
+    severities = {rule.name: rule.severity for _, _, rule in _rules(state.spec)} if candidates else {}
+    return {
+        successor: alerts[0]
+        for successor, alerts in candidates.items()
+        if all(
+            alert.taken_by and alert.problem.severity == severities[split_alarm_id(successor)[0]] for alert in alerts
+        )
+    }

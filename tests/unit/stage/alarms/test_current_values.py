@@ -257,3 +257,10 @@ def test_the_documented_rule_alarms_only_on_valid_readings() -> None:
     messages = [*invalid, {"level": 4}, *invalid, {"level": 1}]
     seen = [send(rule, record("a", fields, at_s)) for at_s, fields in enumerate(messages)]
     assert seen == [[], [], [], ["a firing"], [], [], [], ["a resolved"]]
+
+
+def test_a_violation_whose_recovery_was_queued_has_an_unknown_duration() -> None:
+    rule, queued = rule_of(when="level > 3", for_s=10), ((QUEUED_HEADER, b"18000"),)
+    assert send(rule, record("a", {"level": 4})) == []
+    firing, _ = rule.apply(TOPIC, 0, [record("a", {"level": 1}, 20, queued)]).records
+    assert "duration unknown" in json.loads(firing.value)["text"]

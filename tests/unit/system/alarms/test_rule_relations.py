@@ -115,9 +115,16 @@ def test_a_renamed_rule_is_found_among_equal_rules_by_its_key(tmp_path: Path) ->
     rules = "".join(f"    {name}: {{topic: raw, key: {name[0]}, when: door > 0}}\n" for name in ("a", "b2"))
     spec = loaded_from(tmp_path, f"platform: plant\ntopics: {{raw: {{}}}}\nalerts:\n  rules:\n{rules}").spec
     basis = spec.units["main/alert-a"].stage.rule.basis("raw")
-    alerts = {id: Alert(Problem(id, "text", basis=basis), 0, 0, 0, taken_by="ada") for id in ("rule:b:b", "rule:c:c")}
+    alerts = {
+        id: Alert(Problem(id, "text", basis=basis, severity="warning"), 0, 0, 0, taken_by="ada")
+        for id in ("rule:b:b", "rule:c:c")
+    }
     state = State(spec=spec, instances=dict.fromkeys(spec.units), alerts=alerts)
     targets = {name: [TargetState("alerts", alarms=Alarms([]))] for name in spec.units}
     assert predecessors(state) == {"rule:b2:b": alerts["rule:b:b"]}
     resolutions = [rule_resolution(state, targets, id, "") for id in alerts]
     assert resolutions == ["rule b was renamed to b2", "rule c no longer runs on this node"]
+    acknowledged = alerts["rule:b:b"]
+    less_severe = replace(acknowledged, problem=replace(acknowledged.problem, severity="info"))
+    assert not predecessors(replace(state, alerts={"rule:b:b": less_severe}))
+    assert not predecessors(replace(state, alerts=alerts | {"rule:twin:b": replace(acknowledged, taken_by="")}))
