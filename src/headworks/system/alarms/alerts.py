@@ -201,7 +201,6 @@ class AlertWatch:
         findings = Findings(problems.values(), resolved, active, expired, replaced)
         ended_at = self._judge(alerts, findings, now)
         alerts = self._observed_alerts()
-        self._controller.conditions.set(OVERFLOW, [_OVERFLOW] if is_overflowing(alerts, problems.values()) else [])
         self.episodes.recording.record_silences(alerts.values(), active, expired, now.wall)
         self.episodes.changed()
         self._release_rules(state)
@@ -226,6 +225,8 @@ class AlertWatch:
         if (seen := judge(alerts, findings, self._memory, self._notifier.cluster.settings, now)) is not None:
             ends = {id: min(end_of(alerts[id]) or now.wall, now.wall) for id in seen.solved}
             self._report(replace(seen, at=now.wall, ended_at=ends), alerts)
+        overflow = [_OVERFLOW] if is_overflowing(self._open_alerts(), findings.problems) else []
+        self._controller.conditions.set(OVERFLOW, overflow)
         return lambda alert: ends.get(alert.problem.about) or end_of(alert)
 
     def _problems(self, state: State, conditions: dict[str, Condition]) -> dict[str, Problem]:
