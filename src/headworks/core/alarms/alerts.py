@@ -15,7 +15,7 @@ applies it with `record_changes`, so the state and the events are committed toge
 """
 
 from collections import Counter
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Collection, Container, Iterable, Mapping
 from math import inf
 from typing import Any
 
@@ -55,7 +55,7 @@ class Findings(Struct, frozen=True):
     unit.
     """
 
-    problems: Iterable[Problem]
+    problems: Collection[Problem]
     well: Mapping[str, str]
     silences: SilenceIndex = SilenceIndex(())
     expired: SilenceIndex = SilenceIndex(())
