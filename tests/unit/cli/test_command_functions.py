@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 import pytest
 
-from headworks.cli.commands.status import _unmet
+from headworks.cli.commands.status import _unmet, _violations
 from headworks.cli.commands.up import instance_summary
 from headworks.cli.context import CliContext, format_response
 from headworks.cli.progress import Progress, pending
@@ -258,3 +258,13 @@ def test_internal_topics_are_listed_only_on_request_or_if_damaged() -> None:
     assert [line.split()[0] for line in lines] == ["TOPIC", "orders", "runtime.boot.data", "2"]
     assert lines[-1].startswith("2 internal topics hidden")
     assert len(list_view({"topics": topics}, Display(0.0))) == 5
+
+
+def test_status_does_not_present_a_partial_count_of_violations_as_exact() -> None:
+    def count(*ids: str) -> str:
+        return _violations([{"id": id, "kind": id.partition(":")[0]} for id in ids])
+
+    assert count("device:pump") == ""
+    assert count("rule:hot:a", "rule:hot:", "device:pump") == "2 rule violations"
+    assert count("rule:hot:a", "rule:hot:+") == "at least 2 rule violations"
+    assert count(*(f"rule:hot{n}:a" for n in range(1000))) == "at least 1000 rule violations"

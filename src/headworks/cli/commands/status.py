@@ -39,6 +39,8 @@ from headworks.operations.drift import missing_directory_warnings, older_system,
 from headworks.operations.times import clock
 lazy from headworks.cli.commands.health import past, view
 lazy from headworks.host.output.reader import LogQuery, read_logs
+lazy from headworks.model.alarms.rules import others_id, split_alarm_id
+lazy from headworks.model.health.conditions import IN_RESPONSE_MAX
 
 EVENTS, LINES = 5, 5
 POOLS_MAX, SKIPPED_MAX, TARGETS_MAX = 3, 3, 3
@@ -165,6 +167,15 @@ def _name(instance: InstanceShape) -> str:
     return name_of(instance["unit"])
 
 
+def _violations(conditions: Sequence[Condition]) -> str:
+    """The count is a lower bound if the response is full, or if one condition stands for a rule's further keys."""
+    ids = [split_node(condition["id"])[0] for condition in conditions if condition["kind"] == "rule"]
+    if not ids:
+        return ""
+    is_partial = len(conditions) >= IN_RESPONSE_MAX or any(id == others_id(split_alarm_id(id)[0]) for id in ids)
+    return ("at least " if is_partial else "") + pluralize(len(ids), "rule violation")
+
+
 def _verdict(response: Platform) -> tuple[str, str]:
     """The headline and its colour."""
     unmet = response.get("unmet") or []
@@ -192,8 +203,8 @@ def _verdict(response: Platform) -> tuple[str, str]:
         )
     elif stages := {unit_of(problem.partition(" ")[0]) for problem in response.get("stage_problems") or ()}:
         headline, colour = f"{pluralize(count, 'instance')}; {pluralize(len(stages), 'stage')} cannot deliver", "yellow"
-    elif alarms := [condition for condition in response.get("conditions") or () if condition["kind"] == "rule"]:
-        headline, colour = f"{pluralize(count, 'instance')}; {pluralize(len(alarms), 'rule violation')}", "yellow"
+    elif violations := _violations(response.get("conditions") or ()):
+        headline, colour = f"{pluralize(count, 'instance')}; {violations}", "yellow"
     elif failures := [condition for condition in response.get("conditions") or () if condition["kind"] == "device"]:
         headline, colour = f"{pluralize(count, 'instance')}; {pluralize(len(failures), 'device failure')}", "yellow"
     elif warnings := response.get("stage_warnings"):

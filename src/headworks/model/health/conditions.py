@@ -25,6 +25,7 @@ from headworks.names import app_of, on_node
 
 FAULTS = "faults"  # a health group, and the prefix of some IDs: `faults:nginx`
 CONDITIONS_MAX = 100  # per component
+IN_RESPONSE_MAX = 1000  # of one node; failures come first
 TEXT_CHARS_MAX = 1000
 
 

@@ -17,7 +17,7 @@ from headworks.core.draft import instances_of
 from headworks.host.offsite_status import OffsiteSummary, offsite_summary
 from headworks.model.cluster.fault_tolerance import FaultTolerance, Redundancy, assess
 from headworks.model.cluster.merged_response import MergedResponse, with_node_suffix
-from headworks.model.health.conditions import Condition, Kind, merge_conditions, of_kind
+from headworks.model.health.conditions import IN_RESPONSE_MAX, Condition, Kind, merge_conditions, of_kind
 from headworks.model.health.faults import Fault, faults_among, merge_faults
 from headworks.model.offsite import offsite_settings
 from headworks.model.scheduling.triggers import OnStart
@@ -35,7 +35,6 @@ from headworks.system.views import explanations
 from headworks.system.views.pools import PoolShape, pool_shapes
 from headworks.system.views.snapshot import Snapshot, counts
 
-CONDITIONS_MAX = 1000  # of one node; failures come first
 OUTPUT_OF_MAX = 10  # instances
 WAIT = frozenset({Status.WAITING, Status.SKIPPED})
 NONE: Any = msgspec.field(default_factory=list)
@@ -197,7 +196,7 @@ async def platform(context: ApiContext, http: Http) -> Platform:
         pools=pool_shapes(state),
         redundancy=redundancy_of(context),
         offsite=[await asyncio.to_thread(offsite_summary, Path(context.home), offsite)] if offsite else [],
-        conditions=[msgspec.structs.replace(condition, details=()) for condition in conditions[:CONDITIONS_MAX]],
+        conditions=[msgspec.structs.replace(condition, details=()) for condition in conditions[:IN_RESPONSE_MAX]],
         **_problem_fields(conditions),
         stage_advice=_stage_advice(context),
         skipped=sorted(name for name, unit in spec.units.items() if unit.skip) if spec is not None else [],
@@ -225,7 +224,7 @@ def _stage_advice(context: ApiContext) -> list[str]:
         for report in reports
         if report.advice
     )
-    return list(dict.fromkeys(lines))[:CONDITIONS_MAX]
+    return list(dict.fromkeys(lines))[:IN_RESPONSE_MAX]
 
 
 def _problem_fields(conditions: list[Condition]) -> dict[str, Any]:

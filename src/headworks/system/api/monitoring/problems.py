@@ -12,7 +12,7 @@ import msgspec
 import headworks
 from headworks.model.cluster.fault_tolerance import FaultTolerance, Redundancy, assess
 from headworks.model.cluster.merged_response import MergedResponse, with_node_suffix
-from headworks.model.health.conditions import FAULT_KINDS, Condition, Kind
+from headworks.model.health.conditions import FAULT_KINDS, IN_RESPONSE_MAX, Condition, Kind
 from headworks.model.health.faults import fault_id
 from headworks.names import instance_of, on_node, unit_of
 from headworks.system.api.alarms.alerts import AlertShape, alert_for
@@ -20,7 +20,7 @@ from headworks.system.api.context import ApiContext
 from headworks.system.api.deployment.apps import upgrade_notes
 from headworks.system.api.endpoints import Http, endpoint
 from headworks.system.api.logs.logs import run_output
-from headworks.system.api.monitoring.platform import CONDITIONS_MAX, unmet_names
+from headworks.system.api.monitoring.platform import unmet_names
 from headworks.system.api.monitoring.redundancy import redundancy_of
 from headworks.system.api.supervision.output_hints import hint
 from headworks.system.api.supervision.units import unit_shape
@@ -138,7 +138,7 @@ async def problems(context: ApiContext, http: Http) -> Problems:
             cause = await hint(output, snapshot.state.unit(instance_of(run)))
             listed[number] = msgspec.structs.replace(problem, output_of=run, output=output, cause=cause)
     platform_problems, upgrades = (
-        list(islice(_platform_problems(conditions), CONDITIONS_MAX)),
+        list(islice(_platform_problems(conditions), IN_RESPONSE_MAX)),
         await upgrade_notes(context, snapshot),
     )
     return Problems(

@@ -90,7 +90,7 @@ def _fallback_conditions(targets: StageTargets) -> Iterator[Condition]:
         instance: report.fallback for instance, reports in targets.items() for report in reports if report.fallback
     }
     if reasons:
-        subject = f"{len(reasons)} stages run in their own processes"
+        subject = f"{len(reasons)} stages run outside the shared workers"
         if len(reasons) == 1:
             subject = f"{next(iter(reasons))} runs in its own process"
         units = tuple(map(unit_of, reasons))
