@@ -36,7 +36,7 @@ from headworks.streams.client.interface import END
 from headworks.streams.client.transactions import commit_shared
 
 NEAR_OFFSETS_MAX = 2 * FRAME_RECORDS_MAX  # between the positions of rules that share a lane
-WAIT_S_MAX = 5.0  # between rounds, each of which is a sign of life
+WAIT_S_MAX = 5.0  # between rounds, each of which counts as a heartbeat
 PAUSE_S_PER_RULE, PAUSE_S_MAX = 0.008, 0.4  # between rounds, which bounds the rate of tiny frames
 BUSY_OFFSETS_MIN = 500  # with such a backlog, there is no pause
 TURN_S_MAX, TURN_S_PER_RECORD, TURN_S_PER_BYTE = 0.25, 50e-6, 100e-9  # the first reader of a frame decodes it for all
